@@ -33,9 +33,10 @@ from gslb.common.plugins import EXTERNAL_NAME, Registry
 from gslb.config.reference import describe_key
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.region import RegionFile
+from gslb.config.schema.short_forms import LISTS, takes_one_item
 from gslb.health.check import CHECKS, CheckRule
 from gslb.model import HealthCheck
-from gslb.model.keys import FromText, NullIs, TextLike, WrittenAs, fields_of
+from gslb.model.keys import FromText, NullIs, ShortForm, TextLike, WrittenAs, fields_of
 from gslb.model.units import Parsed, parse_duration, parse_share, parse_size
 
 Schema = dict[str, Any]
@@ -132,6 +133,9 @@ class _SchemaGenerator:
         schema = self._parsed_value(annotation, marks)
         if schema is None:
             schema = self._plain_value(annotation, marks)
+        for mark in marks:
+            if isinstance(mark, ShortForm):
+                schema = _any_of(schema, self._form(mark.form))
         is_nullable = any(isinstance(mark, NullIs) for mark in marks)
         return _any_of(schema, NULL) if is_nullable else schema
 
@@ -173,7 +177,7 @@ class _SchemaGenerator:
         if is_typeddict(annotation):
             keys = get_type_hints(annotation)
             return _one_key_of(**{key: self._value(kind, []) for key, kind in keys.items()})
-        if origin in {list, tuple, frozenset}:
+        if origin in LISTS:
             schema = _list_of(self._value(arguments[0], []))
         elif origin in {dict, Mapping}:
             schema = {"type": "object", "additionalProperties": self._value(arguments[1], [])}
@@ -186,6 +190,8 @@ class _SchemaGenerator:
             attribute, keywords = CONSTRAINTS.get(type(mark), ("", {}))
             if schema["type"] in keywords:
                 schema[keywords[schema["type"]]] = getattr(mark, attribute)
+        if origin in LISTS and takes_one_item(marks):
+            return _any_of(schema, schema["items"])
         return schema
 
     def _define(self, name: str, schema: Schema) -> Schema:

@@ -18,11 +18,12 @@ from pydantic import ValidationError
 from gslb.config.files.diagnostics import remove_invalid, report
 from gslb.config.files.source import KeyChecks, Source
 from gslb.config.files.texts import ConfigTexts
-from gslb.config.files.yaml_reader import FILE_BYTES_MAX, Document, YamlMapping, read
+from gslb.config.files.yaml_reader import FILE_BYTES_MAX, Document, read
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import MAIN_FILE, Config
 from gslb.config.schema.region import RegionFile
+from gslb.config.schema.short_forms import expand
 from gslb.config.validate.child_zones import check_ds_records
 from gslb.config.validate.client_certificates import check_client_certificates
 from gslb.config.validate.config import check_all
@@ -31,6 +32,7 @@ from gslb.config.validate.keys import check_keys
 from gslb.config.validate.reachability import check_reachability
 from gslb.config.validate.services import check_region_names
 from gslb.config.validate.urls import check_urls
+from gslb.config.yaml_tree import YamlMapping
 from gslb.errors import ConfigError, ConfigProblem
 from gslb.model.keys import Section
 from gslb.model.regions import REGIONS_MAX
@@ -194,7 +196,7 @@ def _keys_of(value: object) -> frozenset[str]:
 
 def _validate_document(document: Document, model: type[S], folder: ConfigFolder) -> Source[S]:
     """Validate a file against its schema, add errors to the document, and remove invalid values."""
-    tree = document.tree
+    tree = document.tree = expand(document.tree, model)
     region = tree.get("region")
     balancer = tree.get("balancer")
     zones = tree.get("zones")

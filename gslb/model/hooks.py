@@ -8,7 +8,7 @@ from typing import Annotated
 from annotated_types import MaxLen, MinLen
 from pydantic import Strict
 
-from gslb.model.keys import NullIs, doc
+from gslb.model.keys import CommandLine, NullIs, doc
 from gslb.model.types import FilePath, SecretText, ShortTime, WebhookUrl, Word
 
 
@@ -24,6 +24,7 @@ class Hook:
     )
     exec: Annotated[
         tuple[Word, ...],
+        CommandLine(),
         Strict(False),
         MinLen(1),
         MaxLen(64),

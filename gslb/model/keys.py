@@ -126,6 +126,22 @@ class WrittenAs:
 
 
 @dataclass(frozen=True, slots=True)
+class ShortForm:
+    """Marks a mapping that may be written as one value of ``form``, which ``expand`` converts."""
+
+    expand: Callable[[Any], object]
+    form: object = str
+
+
+@dataclass(frozen=True, slots=True)
+class CommandLine:
+    """Marks a program with its arguments. Unlike other lists, it has no short form.
+
+    ``/bin/check --quick`` would be taken for the name of a program, and fail only when it runs.
+    """
+
+
+@dataclass(frozen=True, slots=True)
 class TextLike:
     """A form for `WrittenAs`: text that matches ``pattern``, such as ``example``."""
 

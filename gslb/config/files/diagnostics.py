@@ -9,8 +9,9 @@ from typing import Any, get_args, get_origin
 from pydantic import BaseModel
 from pydantic_core import ErrorDetails
 
-from gslb.config.files.yaml_reader import PROBLEMS_MAX, Document, YamlMapping, YamlSequence
+from gslb.config.files.yaml_reader import PROBLEMS_MAX, Document
 from gslb.config.schema.plugins import KeyPath, suggest
+from gslb.config.yaml_tree import YamlMapping, YamlSequence
 from gslb.model.keys import ERROR, bare, fields_of
 
 SHOWN_MAX = 60

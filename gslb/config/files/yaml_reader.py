@@ -29,6 +29,7 @@ from ruamel.yaml.events import (
 )
 from ruamel.yaml.reader import ReaderError
 
+from gslb.config.yaml_tree import YamlMapping, YamlSequence
 from gslb.errors import ConfigProblem
 
 FILE_BYTES_MAX = 8 << 20
@@ -46,37 +47,6 @@ _KEYWORDS: dict[str, bool | None] = {
     **dict.fromkeys(("true", "True", "TRUE"), True),
     **dict.fromkeys(("false", "False", "FALSE"), False),
 }
-
-
-class YamlMapping(dict[str, Any]):
-    """A mapping that knows its line and the line of each key."""
-
-    __slots__ = ("line", "lines")
-
-    def __init__(self, line: int) -> None:
-        super().__init__()
-        self.line = line
-        self.lines: dict[str, int] = {}
-
-    def put(self, key: str, value: Any, line: int) -> None:
-        self[key] = value
-        self.lines[key] = line
-
-    def remove_at(self, part: str | int) -> None:
-        del self[str(part)], self.lines[str(part)]
-
-
-class YamlSequence(list[Any]):
-    """A sequence that knows the line of each item."""
-
-    __slots__ = ("lines",)
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.lines: list[int] = []
-
-    def remove_at(self, part: str | int) -> None:
-        del self[int(part)], self.lines[int(part)]
 
 
 def dotted(path: Iterable[str | int]) -> str:

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from typing import Annotated, Any, Literal
 
 from annotated_types import Ge, Le, MaxLen, MinLen
-from pydantic import AfterValidator, BeforeValidator, Field, Strict, model_validator
+from pydantic import AfterValidator, Field, Strict, model_validator
 
 from gslb.model.alerts import RECEIVERS_MAX, AlertLevel, AlertRule
-from gslb.model.keys import Hint, Section, WrittenAs, doc, refusal
+from gslb.model.keys import CommandLine, Hint, Section, doc, refusal
 from gslb.model.types import (
     PORT_MAX,
     FilePath,
@@ -19,7 +19,6 @@ from gslb.model.types import (
     Name,
     PositiveShare,
     Secret,
-    SecretForm,
     SlackUrl,
     WebhookUrl,
     Word,
@@ -61,9 +60,7 @@ Alertmanagers = Annotated[
     Strict(False),
     MinLen(1),
     MaxLen(ALERTMANAGERS_MAX),
-    WrittenAs(str, SecretForm, list[str | SecretForm]),
     Hint("URL or secret, or a list of them"),
-    BeforeValidator(lambda value: (value,) if isinstance(value, str | dict) else value),
 ]
 
 
@@ -104,7 +101,7 @@ class ReceiverSection(Section):
         None,
         description="PEM file of the CAs for verifying the receiver; default: the system's",
     )
-    exec: Annotated[tuple[Word, ...], MinLen(1), MaxLen(64)] | None = Field(
+    exec: Annotated[tuple[Word, ...], CommandLine(), MinLen(1), MaxLen(64)] | None = Field(
         None,
         description=(
             "a command with its arguments, run without a shell; the JSON is on its standard input"

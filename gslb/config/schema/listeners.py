@@ -5,28 +5,24 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Annotated, Any
+from typing import Annotated
 
 from annotated_types import MaxLen
-from pydantic import AfterValidator, BeforeValidator
+from pydantic import AfterValidator
 
 from gslb.balancer.routing.rewrite import UNTOUCHABLE_REQUEST
 from gslb.edge.dns.query_lines import QueryLines
 from gslb.http.access_lines import AccessLines
 from gslb.model import Listener, RequestLogRule
-from gslb.model.keys import Hint, WrittenAs, doc, fitting, refusal
+from gslb.model.keys import Hint, ShortForm, doc, fitting, refusal
 from gslb.model.types import Network, Percentage
 
 LISTENS_MAX = 64
 PROXIES_MAX = 1000
 
 
-def _expand_address(value: Any) -> Any:
-    return {"address": value} if isinstance(value, str) else value
-
-
 Listeners = Annotated[
-    tuple[Annotated[Listener, BeforeValidator(_expand_address), WrittenAs(str, Listener)], ...],
+    tuple[Annotated[Listener, ShortForm(lambda address: {"address": address})], ...],
     MaxLen(LISTENS_MAX),
 ]
 

@@ -17,6 +17,7 @@ from pydantic_core import InitErrorDetails, PydanticCustomError
 
 from gslb.common.json_documents import adapter_of
 from gslb.common.plugins import Registry, is_external
+from gslb.config.schema.short_forms import expand
 from gslb.errors import PluginError, UnknownName
 from gslb.health.check import CHECKS, CheckRule
 from gslb.model import HealthCheck
@@ -69,7 +70,9 @@ def errors_below(error: ValidationError, prefix: KeyPath) -> list[InitErrorDetai
 
 def validate(cls: Any, value: Any, context: Any = None) -> Any:
     """Validate ``value`` as a ``cls``, strictly: text is not a number, nor a number a boolean."""
-    return adapter_of(cls).validate_json(json.dumps(value), strict=True, context=context)
+    return adapter_of(cls).validate_json(
+        json.dumps(expand(value, cls)), strict=True, context=context
+    )
 
 
 def build(

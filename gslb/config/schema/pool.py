@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import astuple, replace
 from functools import partial
@@ -44,7 +45,7 @@ from gslb.model import (
     Thresholds,
 )
 from gslb.model.balancing import DECLINED_STATUSES, StreamSlots
-from gslb.model.keys import Hint, NullIs, Section, WrittenAs, fields_of, refusal
+from gslb.model.keys import Hint, NullIs, Section, ShortForm, WrittenAs, fields_of, refusal
 from gslb.model.listeners import ADMIN_SOCKET_PREFIX, UNIX_PATH_BYTES_MAX
 from gslb.model.routes import BodySize
 from gslb.model.server_address import unix_path
@@ -58,10 +59,11 @@ from gslb.model.types import (
     check_authorization,
     server_host,
 )
-from gslb.model.units import Duration, DurationRange, host_port
+from gslb.model.units import Duration, DurationRange, host_port, split_host_port
 
 SERVERS_MAX = 100_000
 WEIGHT_MAX = 10_000
+_HOST_PORT = re.compile(r"(\[.*\]|[^:]*):[0-9]{1,9}").fullmatch
 
 
 def _parse_host(text: str) -> str:
@@ -130,6 +132,14 @@ class ServerSection(Section):
         return Server(
             self.name, self.host, self.port, self.weight, self.max_connections, self.priority
         )
+
+
+def _expand_server(address: str) -> dict[str, object]:
+    """Convert ``host:port``. Anything else is a host, such as a socket, or one that lacks its port."""
+    if not unix_path(address) and _HOST_PORT(address):
+        host, port = split_host_port(address)
+        return {"host": host, "port": port}
+    return {"host": address}
 
 
 def _parse_queue(value: object) -> object:
@@ -225,8 +235,11 @@ Scaling = Annotated[ScalingRule, BeforeValidator(_scaling_defaults), AfterValida
 class PoolSection(Section):
     """Servers that serve the same requests."""
 
-    servers: Annotated[tuple[ServerSection, ...], MaxLen(SERVERS_MAX)] = Field(
-        (), description="the pool's servers; without any, `discover` finds them"
+    servers: Annotated[
+        tuple[Annotated[ServerSection, ShortForm(_expand_server)], ...], MaxLen(SERVERS_MAX)
+    ] = Field(
+        (),
+        description="the pool's servers, each a mapping or `host:port`; without any, `discover` finds them",
     )
     discovery: Annotated[Discovery, AfterValidator(_validate_discovery)] | None = Field(
         None,
@@ -420,9 +433,7 @@ class PoolSection(Section):
     @model_validator(mode="after")
     def _has_servers(self) -> PoolSection:
         if not self.servers and self.discovery is None:
-            remedy = (
-                "write at least one, such as servers: [{host: 10.0.0.1, port: 8080}], or discover"
-            )
+            remedy = "write at least one, such as servers: [10.0.0.1:8080], or discover"
             if "servers" in self.model_fields_set:
                 raise refusal_at(("servers",), "is empty", remedy)
             raise refusal("this pool has no servers", remedy)

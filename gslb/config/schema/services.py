@@ -19,7 +19,16 @@ from gslb.config.schema.region import ADDRESSES_MAX, Check, RegionFile
 from gslb.edge.dns.records import TYPES, type_name, type_number
 from gslb.health.checks.http import HttpCheck
 from gslb.model import FrontDoorMode, OutageRule, Policy, WhenAllDown
-from gslb.model.keys import IN_FILES, Hint, Internal, Section, WrittenAs, fitting, refusal
+from gslb.model.keys import (
+    IN_FILES,
+    Hint,
+    Internal,
+    Section,
+    ShortForm,
+    WrittenAs,
+    fitting,
+    refusal,
+)
 from gslb.model.regions import REGIONS_MAX, has_path
 from gslb.model.steering import DEFAULT_OUTAGE_RULE
 from gslb.model.types import (
@@ -110,8 +119,16 @@ class ServiceFrontDoorSection(Section):
 class TtlSection(Section):
     """The TTL of a service's answers."""
 
-    min: Ttl = Field(5.0, description="the TTL while the state of a region is changing")
+    min: Ttl = Field(
+        5.0, description="the TTL while the state of a region is changing; at most `max`"
+    )
     max: Ttl = Field(10.0, description="the TTL while nothing is changing")
+
+    @model_validator(mode="after")
+    def _lower_default_min(self) -> TtlSection:
+        if self.min <= self.max or "min" in self.model_fields_set:
+            return self
+        return self.model_copy(update={"min": self.max})
 
 
 @dataclass(frozen=True, slots=True)
@@ -313,7 +330,9 @@ class ServiceSection(Section):
             "/healthz}`; a failure takes only this service out of the region: see docs/reference/health.md"
         ),
     )
-    ttl: TtlSection = Field(TtlSection(), description="the range of the answers' TTL")
+    ttl: Annotated[TtlSection, ShortForm(lambda ttl: {"max": ttl}, Ttl)] = Field(
+        TtlSection(), description="the range of the answers' TTL; `30s` is short for `{max: 30s}`"
+    )
     when_all_down: Annotated[
         Any,
         PlainValidator(_parse_when_all_down),

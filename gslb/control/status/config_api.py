@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 
 from ruamel.yaml import YAML
-from ruamel.yaml.nodes import MappingNode, Node, ScalarNode, SequenceNode
+from ruamel.yaml.nodes import MappingNode, Node, SequenceNode
 
 from gslb.admin.config_responses import ActiveConfig, AdminUrls, configured_nodes
 from gslb.admin.handlers import Operations
@@ -78,7 +78,7 @@ def _without_secret_fields(text: str) -> str:
 def _secret_fields(
     node: Node, *, in_headers: bool = False, is_secret: bool = False
 ) -> Iterator[tuple[Node, str]]:
-    """Yield each scalar with a secret, and what replaces it. Checks write `Name: value` in a list."""
+    """Yield each scalar with a secret, and what replaces it. Checks write `Name: value`."""
     if isinstance(node, MappingNode):
         for key, value in node.value:
             yield from _secret_fields(
@@ -88,10 +88,10 @@ def _secret_fields(
             )
     elif isinstance(node, SequenceNode):
         for item in node.value:
-            name, colon, _ = (item.value if isinstance(item, ScalarNode) else "").partition(":")
-            if in_headers and colon and _is_secret_field(name):
-                yield item, f"{name}: REDACTED"
-            else:
-                yield from _secret_fields(item, in_headers=in_headers, is_secret=is_secret)
+            yield from _secret_fields(item, in_headers=in_headers, is_secret=is_secret)
     elif is_secret and node.tag == "tag:yaml.org,2002:str":  # not `{present: true}`
         yield node, "REDACTED"
+    elif in_headers:
+        name, colon, _ = node.value.partition(":")
+        if colon and _is_secret_field(name):
+            yield node, f"{name}: REDACTED"

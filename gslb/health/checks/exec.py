@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Annotated
 
 from gslb.common.text import one_line, quoted
 from gslb.health.check import CHECKS, Command, ProbeAction, ProbeReply, Result
+from gslb.model.keys import CommandLine
 
 ARGUMENTS_MAX = 32
 ARGUMENT_LENGTH_MAX = 1024
@@ -24,7 +26,7 @@ class ExecCheck:
         command: the absolute path of the program, and its arguments.
     """
 
-    command: tuple[str, ...] = ()
+    command: Annotated[tuple[str, ...], CommandLine()] = ()
 
     def __post_init__(self) -> None:
         if not self.command or not self.command[0].startswith("/"):

@@ -19,6 +19,8 @@ from gslb.common.json_documents import JsonObject
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.files.yaml_reader import read
 from gslb.config.schema.config import MAIN_FILE, Config
+from gslb.config.schema.pool import PoolSection
+from gslb.config.schema.short_forms import expand
 from gslb.model import host_of
 from gslb.tools.demo.ports import free_port
 
@@ -163,7 +165,7 @@ class StandIn:
         }
 
     def _pool(self, real: JsonObject) -> JsonObject:
-        count = min(len(real.get("servers", ())) or 1, SERVERS_MAX)
+        count = min(len(expand(real, PoolSection).get("servers", ())) or 1, SERVERS_MAX)
         health = real.get("health")
         return _only(POOL, real) | {
             "servers": [{"host": LOOPBACK, "port": self._port()} for _ in range(count)],

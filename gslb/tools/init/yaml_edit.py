@@ -30,7 +30,10 @@ class _Entry(NamedTuple):
 
 
 class YamlText:
-    """The text of a valid YAML file. A path lists the keys that lead to a mapping or a list."""
+    """The text of a valid YAML file. A path lists the keys that lead to a mapping or a list.
+
+    A single value counts as a list of it.
+    """
 
     def __init__(self, file: str, text: str) -> None:
         self._file = file
@@ -46,7 +49,10 @@ class YamlText:
         if node is None:
             raise GslbError(f"{self._file} has no `{'.'.join(path)}`, to which {entry} belongs")
         entries = _entries(node)
-        if not entries:
+        if not isinstance(node, CollectionNode):
+            items = f"[{flow(node.value)}, {entry}]"
+            self._replace(node.start_mark.index, node.end_mark.index, items)
+        elif not entries:
             end = node.end_mark.index - 1
             self._replace(end, end, entry)
         elif node.flow_style:
@@ -71,6 +77,9 @@ class YamlText:
         entry = next((entry for entry in entries if matches(entry.name)), None)
         if node is None or entry is None:
             return
+        if not isinstance(node, CollectionNode):
+            self.remove(path[:-1], path[-1].__eq__)
+            return
         if not node.flow_style:
             self._replace(*self._block_span(entry), "")
             if len(entries) == 1:  # the key alone would mean null
@@ -85,11 +94,11 @@ class YamlText:
         else:
             self._replace(start, end, "")  # YAML allows a comma after the last entry
 
-    def _find(self, path: Sequence[str]) -> CollectionNode | None:
-        node = YAML(typ="safe", pure=True).compose(self.text)
+    def _find(self, path: Sequence[str]) -> Node | None:
+        node: Node | None = YAML(typ="safe", pure=True).compose(self.text)
         for key in path:
             node = next((entry.value for entry in _entries(node) if entry.name == key), None)
-        return node if isinstance(node, CollectionNode) else None
+        return None if node is None or node.tag == "tag:yaml.org,2002:null" else node
 
     def _flow_span(self, entry: _Entry) -> tuple[int, int]:
         start = entry.key.start_mark
@@ -124,7 +133,7 @@ def _entries(node: Node | None) -> list[_Entry]:
         return [_Entry(key, value) for key, value in node.value]
     if isinstance(node, CollectionNode):
         return [_Entry(item, item) for item in node.value]
-    return []
+    return [] if node is None else [_Entry(node, node)]
 
 
 def _indentation(line: str) -> int:

@@ -79,7 +79,7 @@ def test_the_guide_is_valid_and_leaves_the_schema_as_it_is(site, box):
         ("first", "def ended", "def done", "FirstPicker doesn't define Picker.ended"),
         ("prefer", "def apply", "def rank", "Policy.apply"),
         ("prefer", "(Policy)", "", "Policy.classify"),
-        ("prefer", "prefix: str", "prefix: 'Undefined'", "not fully defined"),
+        ("prefer", "prefix: str", "prefix: 'Undefined'", "is not defined"),
         ("prefer", FIELD, f"{FIELD}    def __post_init__(self): 1 / 0", "ZeroDivisionError"),
         ("prefer", FIELD, f"{FIELD}    order: object = lambda: 0", "pickle"),
         (

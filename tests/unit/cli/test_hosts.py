@@ -375,3 +375,11 @@ def test_an_entry_is_removed_in_any_style(before, after):
     text = YamlText("gslb.yaml", before)
     text.remove(["k"], "x".__eq__)
     assert text.text == f"{after}\n"
+
+
+def test_a_single_value_is_edited_like_a_list_of_it():
+    text = YamlText("gslb.yaml", "a: oslo  # first\nb: {c: rome, d: 1}\n")
+    assert text.names("a") == ["oslo"]
+    text.append(["a"], "paris")
+    text.remove(["b", "c"], "rome".__eq__)
+    assert text.text == "a: [oslo, paris]  # first\nb: {d: 1}\n"

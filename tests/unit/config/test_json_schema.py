@@ -15,6 +15,7 @@ from gslb.cli.main import cli
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.json_schema import FILES, json_schema
 from gslb.config.load import ConfigFolder
+from gslb.config.schema.short_forms import expand
 from tests.support.config.json_schema import parse_yaml, schema_errors, validator
 from tests.support.repo.source_files import ROOT
 
@@ -67,7 +68,7 @@ RIGHT_AND_WRONG = [
     (cluster, "reload: {moves_max: 20%}", "reload: {moves_max: 0.2}"),
     (cluster, "edge: {workers: auto}", "edge: {workers: all}"),
     (cluster, "edges: {a: {workers: 2}}", "edges: [a]"),
-    (cluster, 'edge: {dns: {listen: ["0.0.0.0:53"]}}', 'edge: {dns: {listen: "0.0.0.0:53"}}'),
+    (cluster, 'edge: {dns: {listen: ["0.0.0.0:53"]}}', "edge: {dns: {listen: 53}}"),
     (cluster, "geo: {database: null}", "geo: {database: false}"),
     (cluster, "probe: {ca: null}", "probe: {rise: 0}"),
     (cluster, "secrets: {cluster: [{file: a}, {env: B}]}", "secrets: {cluster: hunter2}"),
@@ -77,10 +78,12 @@ RIGHT_AND_WRONG = [
     (zone, "file: a.zone", "records: {file: a.zone}"),
     (zone, "records: [{name: a, type: A, data: 192.0.2.1}]", "records: [{name: a, type: A}]"),
     (service, "steering: [nearest]", "steering: [nearst]"),
-    (service, "steering: [{nearest: null}]", "steering: nearest"),
+    (service, "steering: [{nearest: null}]", "steering: nearst"),
     (service, "steering: [{weighted: {by: answer}}]", "steering: [{weighted: {by: request}}]"),
     (service, "steering: [{weighted: {weights: {a: 1}}}]", "steering: [{weighted: {a: 1}}]"),
     (service, "when_all_down: {fallback: [192.0.2.1]}", "when_all_down: fallback"),
+    (service, "ttl: 30s", "ttl: 30"),
+    (service, "check: {type: exec, command: [/a]}", "check: {type: exec, command: /a}"),
     (service, "failback: after 10m", "failback: never"),
     (service, "check: {type: http, path: /, expect: 200}", "check: {type: tcp, path: /}"),
     (pool, "algorithm: LEAST-CONN", "algorithm: least_conections"),
@@ -105,7 +108,8 @@ def verdicts(kind: str, text: str) -> tuple[bool, bool]:
     document = parse_yaml(text)
     try:
         FILES[kind].model_validate_json(
-            json.dumps(document), context=ConfigFolder(ROOT, None, ConfigTexts(ROOT))
+            json.dumps(expand(document, FILES[kind])),
+            context=ConfigFolder(ROOT, None, ConfigTexts(ROOT)),
         )
     except ValidationError:
         return False, validator(kind).is_valid(document)

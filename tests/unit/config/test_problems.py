@@ -65,7 +65,6 @@ MISTAKES = [
     ),
     (G, "format: text", "§format: xml", "'xml' is not a valid value", "known: json, text"),
     (G, "level: info", "§level: warn", "'warn' is not a valid value", "did you mean 'warning'?"),
-    (G, "  redis: []", "§  redis: redis://h", "this is not a list", "in brackets"),
     (
         G,
         "  redis: []",
@@ -376,7 +375,7 @@ MISTAKES = [
         "line 25",
     ),
     (G, "regions: [west, east]", "regions: []§", "is empty", "at least one"),
-    (G, "regions: [west, east]", "regions: west§", "'west' is not a list", "in brackets"),
+    (G, "regions: [west, east]", "regions: null§", "this is not a list", "in brackets"),
     (G, "    regions: [west, east]\n", "", "'regions' is missing", "the regions that serve it", 23),
     (
         G,
@@ -385,7 +384,6 @@ MISTAKES = [
         "unknown policy 'nearst'",
         "did you mean 'nearest'? known: ",
     ),
-    (G, "steering: [nearest]", "§steering: nearest", "'nearest' is not a list", "in brackets"),
     (
         G,
         "steering: [nearest]",
@@ -875,7 +873,7 @@ MISTAKES = [
     ),
     (W, "attempts: 3", "on: [404]§", "404 is not a reason for a retry", "statuses from 500 to 599"),
     (W, "attempts: 3", "non_idempotent: true§", "only after 429 or 503", "write on: "),
-    (W, "attempts: 3", "on: reset§", "this is not a list", "[connect, reset, 502, 503]"),
+    (W, "attempts: 3", "on: null§", "this is not a list", "[connect, reset, 502, 503]"),
     (W, "attempts: 3", "budget: 0.2§", "0.2 is not a percentage", "20%"),
     (W, "attempts: 3", "budget: 120%§", "is out of range", "from 0% to 100%"),
     (

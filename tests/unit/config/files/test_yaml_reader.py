@@ -11,14 +11,8 @@ from hypothesis import strategies as st
 from ruamel.yaml import YAML
 from ruamel.yaml.error import YAMLError
 
-from gslb.config.files.yaml_reader import (
-    DEPTH_MAX,
-    Document,
-    YamlMapping,
-    YamlSequence,
-    dotted,
-    read,
-)
+from gslb.config.files.yaml_reader import DEPTH_MAX, Document, dotted, read
+from gslb.config.yaml_tree import YamlMapping, YamlSequence
 from tests.support.measuring.cpu_time import cpu_s
 
 

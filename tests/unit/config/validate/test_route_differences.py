@@ -24,7 +24,7 @@ def fixed(path, status):
 def table(routes, **settings):
     pool = {"servers": [{"host": "10.0.0.1", "port": 80}]}
     pools = {one["pool"]: pool for one in routes if "pool" in one}
-    section = {"listen": ["0.0.0.0:80"], "routes": routes, "pools": pools} | settings
+    section = {"listen": [{"address": "0.0.0.0:80"}], "routes": routes, "pools": pools} | settings
     region = Region("west", Location(0, 0), (), (), "http://west")
     return RouteTable(BalancerSection.model_validate_json(json.dumps(section)), region, {})
 

@@ -35,6 +35,7 @@ def test_a_secret_in_a_url_is_redacted(line, secret):
             ">-\r\n  cookie: a=b;\r\n  c=d",
             '"cookie: REDACTED"',
         ),
+        ("health: {headers: %s}", "'Authorization: Bearer x'", '"Authorization: REDACTED"'),
         ("request_headers: {set: {X-Api-Key: %s}, remove: [Cookie]}", "x", '"REDACTED"'),
         ("headers: {X-Token: {prefix: %s}, Cookie: {present: true}}", "x", '"REDACTED"'),
         ("a: &one %s\nheaders: {X-Secret: *one}\ntoken: sha256:0", "x y", '"REDACTED"'),

@@ -70,3 +70,10 @@ def test_a_mirror_has_no_local_drill(tmp_path):
     write(tmp_path, FILES | {"m1.yaml": mirror})
     with pytest.raises(click.UsageError, match="m1 is a download mirror"):
         _run_local(tmp_path, DrillSpec("m1", "kill", 10, 0))
+
+
+def test_a_server_in_its_short_form_is_one_server(tmp_path):
+    east = FILES["east.yaml"].replace("[{host: backend.example.net, port: 80}]", "a.example:80")
+    texts = ConfigTexts(write(tmp_path, FILES | {"east.yaml": east}))
+    StandIn(load_settings(texts), texts).write(tmp_path / "drill")
+    assert len(load(tmp_path / "drill", environment={}).balancers["east"].pools["web"].servers) == 1
