@@ -84,6 +84,14 @@ def shared_cache(request, tmp_path_factory):
     os.environ["CACHE_DIRECTORY"] = str(of_the_run / "cache")
 
 
+@pytest.fixture(scope="session", autouse=True)
+def wide_terminal(request):
+    """Commands wrap no sentence, so that tests can quote them. simulation/test_output_width.py has 80 columns."""
+    writer = request.config.get_terminal_writer()
+    writer.fullwidth = writer.fullwidth  # pytest's own output keeps its width
+    os.environ["COLUMNS"] = "10000"
+
+
 @pytest.fixture
 def new_node(tmp_path, tmp_path_factory):
     """Creates nodes with a real NodeContext: see `NodeFactory.__call__`."""

@@ -219,6 +219,8 @@ def _request(
         is_refused = isinstance(error, ConnectionRefusedError)
         # The message may quote the status line, which the peer controls.
         reason = logs.escape_control(str(error))
+        if isinstance(error, OSError) and error.errno:
+            reason = reason.removeprefix(f"[Errno {error.errno}] ")
         if isinstance(error, TimeoutError):
             reason = f"timed out after {limit}"
         raise NodeUnreachable(

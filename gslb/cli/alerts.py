@@ -69,7 +69,7 @@ def print_alerts(responses: Responses[AlertsResponse]) -> None:
         rows.add_row(f"to {escape(name)}", "", "", "", escape(_describe_receiver(by_node)))
     if reports and not alerts_by_key:
         render.console.print("[green]No alerts are firing.[/]")
-    if rows.row_count:
+    if rows.rows:
         render.console.print(rows)
 
 

@@ -12,10 +12,9 @@ from threading import Thread
 from typing import Any, Generic, Self, TypeVar
 from urllib.parse import urlsplit
 
-import click
-
 from gslb.admin import client
 from gslb.admin.access_file import ACCESS_FILE, AdminUrl
+from gslb.cli.layout import verbatim
 from gslb.common import json_documents
 from gslb.common.json_documents import JsonObject
 from gslb.errors import GslbError
@@ -38,11 +37,13 @@ class Failure:
         message: The error.
         is_not_running: Whether the connection was refused.
         is_denied: Whether the caller lacks the permission.
+        is_stopped_here: Whether it was refused at an address of this host.
     """
 
     message: str
     is_not_running: bool = False
     is_denied: bool = False
+    is_stopped_here: bool = False
 
 
 @dataclass(slots=True)
@@ -68,11 +69,13 @@ class Responses(Generic[T]):
         else:
             self.documents[name] = document
 
-    def add_failure(self, name: str, error: GslbError) -> None:
+    def add_failure(self, name: str, error: GslbError, url: AdminUrl | None = None) -> None:
         """Record that the request to a node failed."""
         is_not_running = isinstance(error, client.NodeUnreachable) and error.is_refused
         is_denied = isinstance(error, client.NodeRefused) and error.status in {401, 403}
-        self.failures[name] = Failure(str(error), is_not_running, is_denied)
+        # The edges of an access file are elsewhere, even if a tunnel on this host leads to them.
+        is_here = is_not_running and isinstance(url, str) and is_local(url)
+        self.failures[name] = Failure(str(error), is_not_running, is_denied, is_here)
         self.documents[name] = {"error": str(error)}
         if is_not_running:
             self.documents[name]["not_running"] = True
@@ -109,7 +112,7 @@ def request_all(
         except client.RequestFailed as error:
             if strict and isinstance(error, client.NodeRefused):
                 raise
-            responses.add_failure(name, error)
+            responses.add_failure(name, error, url)
     return responses
 
 
@@ -137,7 +140,7 @@ def request_first(urls: Mapping[str, AdminUrl], path: str, response_type: type[T
         with contextlib.suppress(Empty):
             name, result = results.get(timeout=HEDGE_S if waiting else None)
             if isinstance(result, GslbError):
-                responses.add_failure(name, result)
+                responses.add_failure(name, result, urls[name])
             else:
                 responses.add(name, result, response_type)
     return responses
@@ -175,7 +178,7 @@ def is_local(url: AdminUrl) -> bool:
 def show(answer: T, print_text: Callable[[T], object], *, as_json: bool) -> None:
     """Print a response as JSON, or as text by calling ``print_text`` with it."""
     if as_json:
-        click.echo(json_documents.dumps(answer, indent=2))
+        verbatim(json_documents.dumps(answer, indent=2))
     else:
         with formatting():
             print_text(answer)

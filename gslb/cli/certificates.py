@@ -78,7 +78,7 @@ def _print_certificates(responses: Responses[CertificateList]) -> None:
             next_step = _next_step(certificate, orders.get(certificate.name))
             validity = _validity(certificate, leaks.get((certificate.name, certificate.version)))
             rows.add_row(escape(node), escape(certificate.name), validity, escape(next_step))
-    if rows.row_count:
+    if rows.rows:
         render.console.print(rows)
     elif responses.received:
         render.console.print("There are no automatic certificates.")

@@ -8,6 +8,7 @@ from typing import Self
 
 from gslb.admin.responses import ConfigProblemDetail
 from gslb.cli import render
+from gslb.cli.layout import verbatim
 from gslb.cli.terminal import escape
 from gslb.config.validate.acme import PlannedCertificate
 from gslb.errors import ConfigError, GslbError
@@ -88,4 +89,4 @@ def _print_certificates(certificates: Sequence[PlannedCertificate]) -> None:
             console.print(
                 f"note: the certificate for {name} needs this record at its DNS provider:"
             )
-            console.print(f"  {escape(certificate.cname)}", soft_wrap=True)
+            verbatim(f"  {certificate.cname}")

@@ -45,11 +45,11 @@ def _print_claims(response: ClaimedNames) -> None:
     for claim in response.refused:
         refusal = f"{escape(claim.region)}: [yellow]refused[/]: {escape(claim.reason)}"
         rows.add_row(escape(quoted(claim.host)), escape(claim.namespace), refusal)
-    if rows.row_count:
+    if rows.rows:
         render.console.print(rows)
 
     summary = f"{counted(response.total, 'name')}, {counted(response.refused_total, 'refusal')}"
-    if rows.row_count < response.total + response.refused_total:
+    if len(rows.rows) < response.total + response.refused_total:
         summary += "; --limit shows more"
     render.console.print(summary)
     if response.stale_regions:

@@ -18,8 +18,6 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-import click
-
 from gslb.admin import client
 from gslb.admin.access_file import ACCESS_FILE, Access, AdminUrl
 from gslb.admin.config_responses import (
@@ -33,6 +31,7 @@ from gslb.admin.operators import CONFIG
 from gslb.admin.unix_socket import installed_sockets
 from gslb.cli import options
 from gslb.cli.answers import is_local, request_all, request_first
+from gslb.cli.layout import echo
 from gslb.config.files.deploy_keys import has_public_keys
 from gslb.config.files.texts import ConfigTexts, Revision
 from gslb.config.files.yaml_reader import FILE_BYTES_MAX
@@ -179,10 +178,10 @@ def current_texts(directory: Path) -> ConfigTexts:
         try:
             _, active = active_config(host_urls(directory, None).values())
         except GslbError as error:
-            click.echo(f"warning: the files in {directory} may be outdated: {error}", err=True)
+            echo(f"warning: the files in {directory} may be outdated: {error}", err=True)
         else:
             if active.is_bundle:
-                click.echo(f"gslb: using version {active.version} of {active.node}", err=True)
+                echo(f"gslb: using version {active.version} of {active.node}", err=True)
                 return texts_of(active, directory)
     _note_sample(directory)
     return ConfigTexts(directory)
@@ -190,7 +189,7 @@ def current_texts(directory: Path) -> ConfigTexts:
 
 def _note_sample(directory: Path) -> None:
     if options.is_sample(directory):
-        click.echo(f"gslb: using the included sample; for your own, {NAME_FOLDER}", err=True)
+        echo(f"gslb: using the included sample; for your own, {NAME_FOLDER}", err=True)
 
 
 def load_settings(texts: ConfigTexts) -> Config:
@@ -223,7 +222,7 @@ def _nodes_in_files(directory: Path) -> list[NodeAddress]:
         if not nodes:
             raise
         for problem in error.problems:
-            click.echo(f"warning: {problem}", err=True)
+            echo(f"warning: {problem}", err=True)
         return nodes
 
 

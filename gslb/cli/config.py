@@ -10,6 +10,7 @@ import click
 
 from gslb.cli.answers import show
 from gslb.cli.cluster import active_config, node_urls, texts_of
+from gslb.cli.layout import echo, verbatim
 from gslb.cli.options import node_options
 from gslb.common.logs import escape_control
 from gslb.errors import UnknownName
@@ -43,10 +44,10 @@ def config(file: str | None, directory: Path, node: str | None, as_json: bool) -
 
 
 def _print_files(active: ConfigFiles) -> None:
-    click.echo(f"{active.node} uses version {active.version}", err=True)
+    echo(f"{active.node} uses version {active.version}", err=True)
     for name, text in active.files.items():
         if len(active.files) > 1:
-            click.echo(f"# configuration file {escape_control(name)}:")
+            verbatim(f"# configuration file {escape_control(name)}:")
         for line in text.splitlines():
             # Zone files have tabs. With other control characters, a node could control the terminal.
-            click.echo("\t".join(map(escape_control, line.split("\t"))))
+            verbatim("\t".join(map(escape_control, line.split("\t"))))

@@ -12,6 +12,7 @@ import click
 
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.cluster import current_texts, load_settings
+from gslb.cli.layout import columns, echo, verbatim, wrap
 from gslb.cli.options import config_option, json_option
 from gslb.common.json_documents import dumps
 from gslb.config.files.key_directory import KeyDirectory
@@ -137,7 +138,7 @@ def _print_records(expected: Delegation, *, cname: bool, as_json: bool) -> None:
     records = delegation_records(zone, expected.nameservers, expected.ttl_s)
     aliases = list(alias_records(zone, expected.names))
     if as_json:
-        click.echo(dumps(DelegationRecords(zone, parent, records, aliases), indent=2))
+        verbatim(dumps(DelegationRecords(zone, parent, records, aliases), indent=2))
         return
     if not parent and cname:
         raise GslbError(
@@ -147,25 +148,29 @@ def _print_records(expected: Delegation, *, cname: bool, as_json: bool) -> None:
     if cname and not aliases:
         raise GslbError(f"no service is below {zone}, so there is no name for a CNAME")
     if cname:
-        click.echo(zone_file(aliases))
+        verbatim(zone_file(aliases))
         for record in expected.unlisted:
-            click.echo(
+            echo(
                 f"First add {record.owner} to the `aliases` of the service {aliased(record)}.",
                 err=True,
             )
         return
-    click.echo(_heading(expected, parent))
-    click.echo(zone_file(records))
+    _print_comment(_heading(expected, parent))
+    verbatim(zone_file(records))
     if aliases:
-        click.echo(
-            "\n"
-            f"; Then move the clients of {parent} to gslb, one name at a time: add the name to "
-            "the `aliases`\n"
-            "; of its service, and replace all records at that name with the one below. To roll "
-            "back,\n"
-            "; restore them. --cname prints only these lines."
+        echo()
+        _print_comment(
+            f"Then move the clients of {parent} to gslb, one name at a time: add the name to the "
+            "`aliases` of its service, and replace all records at that name with the one below. "
+            "To roll back, restore them. --cname prints only these lines."
         )
-        click.echo("\n".join(f"; {line}" for line in zone_file(aliases).splitlines()))
+        verbatim("\n".join(f"; {line}" for line in zone_file(aliases).splitlines()))
+
+
+def _print_comment(text: str) -> None:
+    """Print lines as comments of a zone file."""
+    for line in text.splitlines():
+        verbatim("\n".join(wrap(line.removeprefix("; "), columns(), "; ", "; ")))
 
 
 def _heading(expected: Delegation, parent: str) -> str:
@@ -176,9 +181,8 @@ def _heading(expected: Delegation, parent: str) -> str:
         lines = [
             (
                 f"; {expected.zone} is a registered domain: enter these name servers at your "
-                "registrar,"
+                "registrar, with their addresses (glue records, also called host records)."
             ),
-            "; with their addresses (glue records, also called host records).",
         ]
     outside = [host for host, addresses in expected.nameservers.items() if not addresses]
     if outside:
@@ -229,13 +233,11 @@ def _print_findings(report: DelegationReport) -> None:
     label = click.style("problem:", fg="red")
     for problem in report.problems:
         servers = f" [{', '.join(problem.servers)}]" if problem.servers else ""
-        click.echo(f"{label} {problem.message}{servers}\n  remedy: {problem.remedy}")
+        echo(f"{label} {problem.message}{servers}\n  remedy: {problem.remedy}")
     queried = report.queried
     if queried.no_route:
         skipped = ", ".join(queried.no_route)
-        click.echo(f"not queried, since this machine has no route to them: {skipped}")
+        echo(f"not queried, since this machine has no route to them: {skipped}")
     parents = f"{len(queried.parent)} of the parent zone {report.parent}".rstrip()
     outcome = click.style("no problems", fg="green") if report.ok else "see above"
-    click.echo(
-        f"{report.zone}: {outcome} (servers queried: {parents}, {len(queried.ours)} of ours)"
-    )
+    echo(f"{report.zone}: {outcome} (servers queried: {parents}, {len(queried.ours)} of ours)")

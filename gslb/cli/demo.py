@@ -16,6 +16,7 @@ from gslb.admin import client, unix_socket
 from gslb.admin.config_responses import connect_address
 from gslb.admin.operators import fingerprint
 from gslb.cli.answers import EXIT_OK
+from gslb.cli.layout import echo
 from gslb.cli.options import DIRECTORY
 from gslb.common import packaged_data
 from gslb.config.compile.plan import compile_plan, edge_settings
@@ -129,7 +130,7 @@ def _run_live(
             cluster.start()
             _wait_until_ready(cluster, signals)
             if not signals.stop:
-                click.echo(_welcome(cluster, service, store, token))
+                echo(_welcome(cluster, service, store, token))
             while not signals.stop:
                 buttons.serve(listener)
                 if signals.start_again:
@@ -188,11 +189,8 @@ def _welcome(cluster: Cluster, service: str, store: DemoStore, token: str) -> st
     visitor = LOCATIONS[0]
     lines = [
         f"Dashboard: http://{connect_address(edge.admin)}/#token={token}",
-        "Click Kill on a region there, and watch its clients move. Or try, in another terminal:",
-        (
-            f"  dig @{host} -p {port} {service} +short +subnet={visitor.subnet}   # a client in "
-            f"{visitor.country}"
-        ),
+        "Click Kill on a region, and watch its clients move. Or try in another terminal:",
+        f"  dig @{host} -p {port} {service} +short +subnet={visitor.subnet}  # {visitor.country}",
         f"  curl -sL -H 'Host: {service}' http://{connect_address(edge.listen[0])}/hello",
         f"Shared store: {store.name}",
         f"Logs are in {cluster.folder}",

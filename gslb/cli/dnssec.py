@@ -13,6 +13,7 @@ import click
 
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, request_all, show
 from gslb.cli.cluster import current_texts, edge_urls, load_settings
+from gslb.cli.layout import echo, verbatim
 from gslb.cli.options import FILE, config_option, json_option, node_option, together
 from gslb.common.text import one_line
 from gslb.config.files.key_directory import COPY_AGAIN, KeyDirectory
@@ -173,7 +174,7 @@ def print_ds(zone: str, directory: Path, as_json: bool, node: str | None, force:
         dnskey=f"{dnssec_keys.KEY_FLAGS} 3 {ALGORITHM} {base64.b64encode(key.dnskey[4:]).decode()}",
     )
     text = f"{zone}. IN DS {records.ds}\n; {zone}. IN DNSKEY {records.dnskey}"
-    show(records, lambda _: click.echo(text), as_json=as_json)
+    show(records, lambda _: verbatim(text), as_json=as_json)
     return EXIT_OK
 
 
@@ -187,7 +188,7 @@ def show_keys(zone: str, directory: Path, as_json: bool, node: str | None) -> in
     uses another key ring than this host has.
     """
     statuses = _with_ring_errors(_ask_edges(zone, directory, node), directory)
-    show(statuses, lambda _: click.echo("\n".join(_status_lines(statuses))), as_json=as_json)
+    show(statuses, lambda _: echo("\n".join(_status_lines(statuses))), as_json=as_json)
     return EXIT_FAILURE if statuses.errors else EXIT_OK
 
 
@@ -353,7 +354,7 @@ def _print_result(result: StepResult) -> None:
     lines += [f"{step}: not before {date}" for step, date in (result.dates or {}).items()]
     if not result.refused and not result.dates:
         lines.append(f"Next: {result.next}.")
-    click.echo("\n".join(lines), err=bool(result.refused))
+    echo("\n".join(lines), err=bool(result.refused))
 
 
 def _status_lines(statuses: EdgeStatuses) -> Iterator[str]:

@@ -12,6 +12,7 @@ import click
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.cluster import active_config, current_texts, edge_urls, load_settings, texts_of
+from gslb.cli.layout import echo
 from gslb.cli.options import (
     config_option,
     duration,
@@ -20,12 +21,12 @@ from gslb.cli.options import (
     node_option,
 )
 from gslb.cli.preflight import print_preflight
-from gslb.cli.terminal import escape, new_console
+from gslb.cli.terminal import Table, escape, new_console
 from gslb.common.linux import require_linux
 from gslb.model.findings import parse_names
 from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.live import LiveDrill
-from gslb.tools.drill.live_report import LiveReport, report_lines
+from gslb.tools.drill.live_report import STEP_COLUMNS, LiveReport, report_lines, step_rows
 from gslb.tools.drill.preflight import run_preflight
 from gslb.tools.drill.report import (
     LIVE_KINDS,
@@ -53,7 +54,9 @@ DURATION_MIN_S = 3.0
 @click.option(
     "--kind",
     type=click.Choice((*LOCAL_KINDS, *LIVE_KINDS)),
-    help="The fault [default: kill; down with --live].",
+    metavar="KIND",
+    help=f"The fault: {', '.join(LOCAL_KINDS)}; with --live: {', '.join(LIVE_KINDS)} "
+    "[default: kill; down with --live].",
 )
 @click.option(
     "--for",
@@ -126,17 +129,15 @@ def drill(region: str, node: str | None, directory: Path, as_json: bool, **optio
             )
         return _show_report(_run_local(directory, spec), as_json=as_json)
     except PreCheckFailed as error:
-        click.echo(f"the drill can't start now: {error}", err=True)
+        echo(f"the drill can't start now: {error}", err=True)
         return EXIT_FAILURE
 
 
 def _show_report(report: DrillReport, *, as_json: bool) -> int:
     show(report, _print_report, as_json=as_json)
     if not as_json:
-        click.echo("This was a rehearsal on this host: it has contacted none of your servers.")
-        click.echo(
-            f"To check the running cluster, run: gslb drill {report.region} --live --dry-run"
-        )
+        echo("This was a rehearsal on this host: it has contacted none of your servers.")
+        echo(f"To check the running cluster, run: gslb drill {report.region} --live --dry-run")
     return EXIT_OK if report.ok else EXIT_FAILURE
 
 
@@ -177,15 +178,18 @@ def _run_live(
         return EXIT_OK if preflight.ok else EXIT_FAILURE
     print_preflight(preflight, err=True)
     live = LiveDrill(config, urls, spec, preflight, step_s=step_s, accepted=accepted)
-    report = live.run(active.version, lambda text: click.echo(text, err=True))
+    report = live.run(active.version, lambda text: echo(text, err=True))
     show(report, _print_live_report, as_json=as_json)
     return EXIT_CODES[report.verdict]
 
 
 def _print_live_report(report: LiveReport) -> None:
-    click.secho(report.headline, fg=COLORS[report.verdict])
+    echo(click.style(report.headline, fg=COLORS[report.verdict]))
     for line in report_lines(report):
-        click.echo(line)
+        echo(line)
+    if rows := [*step_rows(report)]:
+        echo()
+        render.console.print(Table(STEP_COLUMNS, rows=rows))
 
 
 @contextmanager
@@ -193,7 +197,7 @@ def _progress() -> Iterator[Callable[[str], None]]:
     """Yield a function that shows progress: as a spinner on a terminal, otherwise as lines."""
     console = new_console(stderr=True)
     if not console.is_terminal:
-        yield lambda text: click.echo(text, err=True)
+        yield lambda text: echo(text, err=True)
         return
     with console.status("") as spinner:
         yield lambda text: spinner.update(escape(text))

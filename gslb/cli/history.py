@@ -3,10 +3,6 @@
 from __future__ import annotations
 
 import math
-import os
-import shutil
-import sys
-import textwrap
 import time
 from collections.abc import Iterator, Sequence
 from datetime import datetime
@@ -19,8 +15,9 @@ import click
 from gslb.admin import client
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.cluster import node_urls
+from gslb.cli.layout import echo
 from gslb.cli.options import node_options
-from gslb.cli.status_screen import cut, describe_event
+from gslb.cli.status_screen import describe_event
 from gslb.control.status.history.models import (
     READ_MAX,
     EventResponse,
@@ -33,8 +30,7 @@ from gslb.control.status.impact import percent
 from gslb.errors import GslbError
 
 LINES_MAX = 100  # event lines shown without --from
-NODE_WIDTH = 18
-INTERVAL_WIDTH = 18
+NODE_WIDTH = 18  # a longer name shifts only its own line
 TIMEOUT_S = 30.0  # a query over many events and much traffic takes about a second
 SUMMARY_MAX = 10  # lines in each part of the summary
 STEPS_MAX = 30  # of each incident without --from
@@ -93,56 +89,51 @@ def history(
             return EXIT_OK
     if bad_response is not None:
         raise bad_response
-    click.echo(f"gslb: {first_error}", err=True)
+    echo(f"gslb: {first_error}", err=True)
     return EXIT_FAILURE
 
 
 def _print(response: HistoryResponse, limit: int) -> None:
     """Print the summary and the newest ``limit`` event lines, or all of them if it is 0."""
     events = sorted(response.events, key=lambda event: event.at)
-    width = 0  # unlimited
-    if sys.stdout.isatty() or "COLUMNS" in os.environ:
-        width = shutil.get_terminal_size().columns
-    for line in _summary(response, width, show_all=not limit):
-        click.echo(line)
-    for line in _event_lines(events[-limit:], width):
-        click.echo(line)
+    for line in (*_summary(response, show_all=not limit), *_event_lines(events[-limit:])):
+        echo(line)
     if not (events or response.incidents):
-        click.echo("No events in this time range.")
+        echo("No events in this time range.")
     if limit and len(events) > limit:
-        click.echo(
+        echo(
             f"These are the last {limit} of {len(events)} lines; --from 24h shows all, "
             "--subject NAME fewer."
         )
     elif response.has_more:
-        click.echo("There are older events: use an earlier --to.")
+        echo("There are older events: use an earlier --to.")
     if not response.is_shared:
-        click.echo(f"The nodes share no Redis, so these are only the events of {response.node}.")
+        echo(f"The nodes share no Redis, so these are only the events of {response.node}.")
     if response.storage_error:
-        click.echo(f"{response.node} can't store its history: {response.storage_error}")
+        echo(f"{response.node} can't store its history: {response.storage_error}")
 
 
-def _summary(response: HistoryResponse, width: int, *, show_all: bool = False) -> Iterator[str]:
+def _summary(response: HistoryResponse, *, show_all: bool = False) -> Iterator[str]:
     """Yield the lines about client impact, incidents, overrides and drills."""
-    impact = (_wrapped(line, width) for line in _client_impact(response))
-    incidents = _incidents(response.incidents, width, show_all=show_all)
+    impact = _client_impact(response)
+    incidents = _incidents(response.incidents, show_all=show_all)
     if response.traffic.failures:
         yield from impact
         yield from incidents
     else:  # a normal error rate is not the main thing about an outage
         yield from incidents
         yield from impact
-    yield from _overrides(response.overrides, width)
+    yield from _overrides(response.overrides)
     if response.drills:
         yield "Last drills:"
     for drill in response.drills:
         at = datetime.fromtimestamp(drill.at_unix_s).astimezone()
         text = f"{drill.verdict}: {drill.region} by {drill.author}: {drill.reason}"
-        yield _wrapped(f"  {at:%Y-%m-%d %H:%M}  {text}", width, indent=INTERVAL_WIDTH)
+        yield f"  {at:%Y-%m-%d %H:%M}  {text}"
     yield ""
 
 
-def _incidents(incidents: Sequence[Incident], width: int, *, show_all: bool) -> Iterator[str]:
+def _incidents(incidents: Sequence[Incident], *, show_all: bool) -> Iterator[str]:
     """Yield the worst incidents with their steps, oldest first."""
     if incidents:
         yield "Incidents:"
@@ -151,20 +142,20 @@ def _incidents(incidents: Sequence[Incident], width: int, *, show_all: bool) -> 
         text = f"{incident.level:6}  {incident.text}"
         if incident.ticket_from_unix_s:
             text += f"; a ticket from {format_time(incident.ticket_from_unix_s)}"
-        yield _interval_line(incident, text, width)
+        yield _interval_line(incident, text)
         steps = incident.steps if show_all else incident.steps[-STEPS_MAX:]
         if omitted := len(incident.steps) - len(steps):
             yield f"{STEP_INDENT}… {omitted} earlier steps; --from 24h shows all"
-        yield from _event_lines(steps, width, STEP_INDENT, _day(incident.from_unix_s))
+        yield from _event_lines(steps, STEP_INDENT, _day(incident.from_unix_s))
     if omitted := len(incidents) - len(shown):
         yield f"  … and {omitted} more; --from 24h shows all"
 
 
-def _overrides(overrides: Sequence[PastOverride], width: int) -> Iterator[str]:
+def _overrides(overrides: Sequence[PastOverride]) -> Iterator[str]:
     if overrides:
         yield "Overrides:"
     for override in _worst(overrides):
-        yield _interval_line(override, _describe_override(override), width)
+        yield _interval_line(override, _describe_override(override))
     if len(overrides) > SUMMARY_MAX:
         yield f"  … and {len(overrides) - SUMMARY_MAX} more"
 
@@ -175,13 +166,9 @@ def _worst(intervals: Sequence[_Interval]) -> list[_Interval]:
     return sorted(worst, key=lambda interval: interval.from_unix_s)
 
 
-def _interval_line(interval: Incident | PastOverride, text: str, width: int) -> str:
+def _interval_line(interval: Incident | PastOverride, text: str) -> str:
     during = _format_interval(interval.from_unix_s, interval.to_unix_s)
-    return _wrapped(f"  {during}  {text}", width, indent=INTERVAL_WIDTH)
-
-
-def _wrapped(line: str, width: int, indent: int = 0) -> str:
-    return textwrap.fill(line, width, subsequent_indent=" " * indent) if width else line
+    return f"  {during}  {text}"
 
 
 def _severity(interval: Incident | PastOverride) -> tuple[bool, float]:
@@ -237,13 +224,12 @@ def _day(unix_s: float) -> str:
 
 
 def _event_lines(
-    events: Sequence[EventResponse], width: int, indent: str = "", previous_day: str | None = None
+    events: Sequence[EventResponse], indent: str = "", previous_day: str | None = None
 ) -> Iterator[str]:
     """Yield a line for each event, and a heading for each day.
 
     Args:
         events: The grouped events, oldest first.
-        width: The width of the terminal, or 0 for no limit.
         indent: What each line begins with.
         previous_day: A first day that needs no heading.
     """
@@ -255,5 +241,4 @@ def _event_lines(
         if day != previous_day:
             previous_day = day
             yield indent + day
-        start = f"{indent}{at:%H:%M:%S}  {cut(node, node_width):{node_width}}  "
-        yield start + describe_event(event, (width or sys.maxsize) - len(start))
+        yield f"{indent}{at:%H:%M:%S}  {node:{node_width}}  {describe_event(event)}"

@@ -19,11 +19,12 @@ from gslb.cli.init import (
     redis_notes,
     shared_address_note,
 )
+from gslb.cli.layout import echo
 from gslb.cli.options import DIRECTORY, accept_findings_option, exit_on_signals
 from gslb.cli.recovery import recover
 from gslb.cli.skipped_hosts import skipped_hosts
 from gslb.config.schema.config import Config
-from gslb.errors import GslbError, UnknownName
+from gslb.errors import ConfigError, GslbError, UnknownName
 from gslb.model.findings import accept_option, unaccepted
 from gslb.tools.init import redis_files
 from gslb.tools.init.changes import (
@@ -80,7 +81,7 @@ def install(names: Sequence[str], user: str | None, accept: Sequence[str]) -> No
         named = [host for name in names for host in folder.hosts_of(name)]
         chosen = dict.fromkeys(named) or folder.hosts
         skipped = skipped_hosts(folder, accept, names)
-        failed = install_hosts(folder, chosen, user, click.echo, accept)
+        failed = install_hosts(folder, chosen, user, echo, accept)
     errors = [skipped] if skipped else []
     if failed:
         errors.append(f"not all hosts are done: repeat `gslb hosts install {' '.join(failed)}`")
@@ -125,15 +126,13 @@ def add(**host_values: Any) -> None:
 
     for name in sorted(config.regions.keys() - folder.config.regions.keys()):
         services = [key for key, service in config.services.items() if name in service.regions]
-        click.echo(
-            f"{CONFIG}/{name}.yaml is new, and serves {', '.join(services) or 'nothing yet'}."
-        )
+        echo(f"{CONFIG}/{name}.yaml is new, and serves {', '.join(services) or 'nothing yet'}.")
         if layout.regions[name].has_shared_address:
-            click.echo(f"note: {shared_address_note(layout.regions[name])}")
+            echo(f"note: {shared_address_note(layout.regions[name])}")
     if options.regions and any(balancer.routes for balancer in folder.config.balancers.values()):
-        click.echo("note: other regions have `routes`. Copy them and their pools before you apply")
+        echo("note: other regions have `routes`. Copy them and their pools before you apply")
     for note in redis_notes([*folder.hosts.values(), *added]):
-        click.echo(f"note: {note}")
+        echo(f"note: {note}")
 
     steps = [_apply_step(folder.config, config)]
     if added:
@@ -262,6 +261,6 @@ def _apply_step(before: Config, after: Config) -> str:
 
 
 def _print_steps(steps: Sequence[str]) -> None:
-    click.echo("The files are changed and checked. Next:")
+    echo("The files are changed and checked. Next:")
     for number, step in enumerate(steps, 1):
-        click.echo(f"\n{number}. {step}")
+        echo(f"\n{number}. {step}")

@@ -12,6 +12,7 @@ import click
 
 from gslb.admin.access_file import ACCESS_FILE
 from gslb.cli.answers import show
+from gslb.cli.layout import echo, verbatim
 from gslb.cli.options import DIRECTORY, exit_on_signals, json_option, together
 from gslb.config.files.deploy_keys import PRIVATE_FILE
 from gslb.config.schema.config import Config
@@ -236,7 +237,7 @@ def init(
     with exit_on_signals():
         config = folder.create_cluster(directory, layout)
     summary = _summarize(directory, layout, config)
-    show(summary, lambda _: click.echo("\n".join(_format_summary(summary))), as_json=as_json)
+    show(summary, _print_summary, as_json=as_json)
 
 
 def _read_options(layout: ClusterLayout, domain: str | None, options: HostOptions) -> None:
@@ -387,7 +388,7 @@ def _ask(question: str, parse: Callable[[str], T], default: str | None = None) -
 
 
 def _explain(text: str) -> None:
-    click.echo(text, err=True)
+    echo(text, err=True)
 
 
 # The result
@@ -484,31 +485,33 @@ def format_ports(hosts: Sequence[HostInstructions]) -> Iterator[str]:
         yield f"  {host.name:{width}}  {'; '.join(rules)}{families}"
 
 
-def _format_summary(summary: InitSummary) -> Iterator[str]:
-    yield f"Created and checked the cluster for {', '.join(summary.services)}:"
+def _print_summary(summary: InitSummary) -> None:
+    echo(f"Created and checked the cluster for {', '.join(summary.services)}:")
     regions = ", ".join(f"{name} ({place})" for name, place in summary.regions.items())
-    yield f"  {CONFIG}/      the configuration, with the regions {regions}"
-    yield f"  {SECRETS}/     the secrets that all hosts get"
-    yield f"  {HOSTS}/       those of each host"
-    yield f"  {PRIVATE_FILE}   signs changes of the configuration: keep it safe, and off the hosts"
-    yield f"  {ACCESS_FILE}  your token for the edges"
+    echo(f"  {CONFIG}/      the configuration, with the regions {regions}")
+    echo(f"  {SECRETS}/     the secrets that all hosts get")
+    echo(f"  {HOSTS}/       those of each host")
+    echo(f"  {PRIVATE_FILE}   signs changes of the configuration: keep it safe, and off the hosts")
+    echo(f"  {ACCESS_FILE}  your token for the edges")
     for note in summary.notes:
-        yield f"note: {note}"
+        echo(f"note: {note}")
 
     if summary.parent:
-        yield f"\n1. Add these records to {summary.parent}, in place of any for {summary.domain}:\n"
+        echo(f"\n1. Add these records to {summary.parent}, in place of any for {summary.domain}:\n")
     else:
-        yield "\n1. Enter these name servers and their addresses (glue) at your registrar:\n"
-    yield zone_file(summary.records)
+        echo("\n1. Enter these name servers and their addresses (glue) at your registrar:\n")
+    verbatim(zone_file(summary.records))
 
-    yield "\n2. Open these ports:\n"
-    yield from format_ports(summary.hosts)
+    echo("\n2. Open these ports:\n")
+    echo("\n".join(format_ports(summary.hosts)))
 
-    yield "\n3. Install gslb on each host, and redis-server on the edges (docs/tutorials/tutorial.md). Then:\n"
+    echo(
+        "\n3. Install gslb on each host, and redis-server on the edges (docs/tutorials/tutorial.md). Then:\n"
+    )
     if summary.directory != ".":
-        yield f"  cd {shlex.quote(summary.directory)}"
-    yield "  gslb hosts install"
+        echo(f"  cd {shlex.quote(summary.directory)}")
+    echo("  gslb hosts install")
 
-    yield f"\n4. Open https://{summary.domain}. To change something, edit {CONFIG}/, and run:\n"
-    yield f"  gslb apply {CONFIG}"
-    yield "\nIn this folder, `gslb status` shows the cluster, and `gslb drain` empties a region."
+    echo(f"\n4. Open https://{summary.domain}. To change something, edit {CONFIG}/, and run:\n")
+    echo(f"  gslb apply {CONFIG}")
+    echo("\nIn this folder, `gslb status` shows the cluster, and `gslb drain` empties a region.")

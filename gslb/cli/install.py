@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from gslb.cli.layout import echo
 from gslb.cli.options import DIRECTORY, accept_findings_option
 from gslb.model.findings import parse_names
 from gslb.tools.installation import install_host
@@ -23,4 +24,4 @@ def install(folder: Path, accept: Sequence[str]) -> None:
 
     Running nodes get the new secrets without losing a request, and keep their configuration.
     """
-    install_host(folder, click.echo, sorted(parse_names(",".join(accept))))
+    install_host(folder, echo, sorted(parse_names(",".join(accept))))

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import click
 
+from gslb.cli.layout import echo, verbatim
 from gslb.cli.options import config_option, json_option
 from gslb.config.files.deploy_keys import PRIVATE_FILE, PUBLIC_FILE, DeployKey
 from gslb.errors import SECRET_PERMISSIONS, ConfigError, GslbError, UnknownName
@@ -55,10 +56,11 @@ def keys(names: tuple[str, ...], deploy: bool, directory: Path, as_json: bool) -
     generated = {name: generate_key_pair() for name in dict.fromkeys(names or listed)}
     if as_json:
         pairs = {name: asdict(pair) for name, pair in generated.items()}
-        click.echo(json.dumps(pairs, indent=2))
+        verbatim(json.dumps(pairs, indent=2))
     else:
-        click.echo("\n".join(_steps(generated, listed)))
-        click.echo(
+        for line in _steps(generated, listed):
+            (verbatim if line.startswith(" ") else echo)(line)
+        echo(
             "In a cluster from `gslb init`, send gslb.yaml with `gslb apply`. Write each key to "
             "hosts/NAME/node.key, and send it with `gslb hosts install`. If a region has several "
             "hosts, do this for one at a time, because each needs its own key."
@@ -80,9 +82,9 @@ def _write_deploy_key(*, as_json: bool) -> None:
     except OSError as error:
         raise GslbError(f"can't write {error.filename}: {error.strerror}") from None
     if as_json:
-        click.echo(json.dumps({"file": PRIVATE_FILE, "public": key.public}, indent=2))
+        verbatim(json.dumps({"file": PRIVATE_FILE, "public": key.public}, indent=2))
         return
-    click.echo(
+    echo(
         f"1. Keep {PRIVATE_FILE} secret, and never copy it to a node. It can run programs on all.\n"
         f"2. Run `gslb hosts install --accept trust/deploy-key`, "
         f"or copy {PUBLIC_FILE} beside gslb.yaml on all hosts and reload.\n"
@@ -126,12 +128,14 @@ def token(name: str, scope: str, as_json: bool) -> None:
     secret = new_token()
     generated = GeneratedToken(name, secret, fingerprint(secret), scope)
     if as_json:
-        click.echo(json.dumps(asdict(generated), indent=2))
+        verbatim(json.dumps(asdict(generated), indent=2))
         return
-    click.echo(
+    echo(
         f"1. Give this token to {name}. It is shown only now:\n  {secret}\n"
         f"2. Add this to gslb.yaml, and run `gslb apply config --accept trust/operator/{name}`, "
-        "or else `gslb reload` on each host:\n"
+        "or else `gslb reload` on each host:"
+    )
+    verbatim(
         f'  admin:\n    operators:\n      {name}: {{token: "{generated.token}", scope: {scope}}}'
     )
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import gc
 import importlib
+import io
 import platform
 import sys
 from pathlib import Path
@@ -74,6 +75,8 @@ START_NODES = {"demo", "edge", "region"}
 # Commands whose own process is a node, or a watcher.
 RUN_AS_NODE = {"edge", "region", "watcher"}
 
+click.Context.formatter_class = HelpFormatter  # also for the subcommands
+
 
 class Commands(click.Group):
     """A group of commands that return their exit code.
@@ -112,11 +115,17 @@ class Commands(click.Group):
                 formatter.write_dl([(name.ljust(width), summary) for name, _, summary in commands])
 
     def invoke(self, context: click.Context) -> Any:
-        """Run a command. Print a `GslbError` to standard error, and exit with 2."""
+        """Run a command. Print an error to standard error, and exit with 2."""
         try:
             code = super().invoke(context)
+        except click.UsageError as error:
+            error.show(usage := io.StringIO())
+            echo(usage.getvalue(), err=True, nl=False)
+            code = 2
         except GslbError as error:
-            click.echo(str(error) if isinstance(error, ConfigError) else f"gslb: {error}", err=True)
+            is_log = context.invoked_subcommand in RUN_AS_NODE and not sys.stderr.isatty()
+            text = str(error) if isinstance(error, ConfigError) else f"gslb: {error}"
+            (verbatim if is_log else echo)(text, err=True)
             code = 2
         context.exit(code or 0)
 
@@ -246,5 +255,5 @@ def _fail(reason: str) -> NoReturn:
     # The output itself may have failed. Python would then try it again at exit, and complain.
     with contextlib.suppress(OSError):
         sys.stdout.close()
-    click.echo(f"gslb: {reason}", err=True)
+    echo(f"gslb: {reason}", err=True)
     sys.exit(2)

@@ -15,6 +15,7 @@ from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, request_any, show
 from gslb.cli.check_results import CheckErrors, CheckSummary, print_check_summary
 from gslb.cli.cluster import current_texts, edge_urls, find_access, load_settings
+from gslb.cli.layout import echo
 from gslb.cli.options import DIRECTORY, config_option, json_option, node_options, secrets_option
 from gslb.config.compile.plan import compile_plan, edge_settings
 from gslb.config.files.source import KeyChecks
@@ -70,9 +71,7 @@ def check(
             _open_databases(config)
     except GslbError as error:
         message = str(error)
-        show(
-            CheckErrors.from_error(error), lambda _: click.echo(message, err=True), as_json=as_json
-        )
+        show(CheckErrors.from_error(error), lambda _: echo(message, err=True), as_json=as_json)
         return EXIT_ERROR
     summary = CheckSummary(
         folder=str(directory),
@@ -114,7 +113,7 @@ def explain(
     try:
         explanation = _explain(directory, name, client_text, node)
     except (client.NodeRefused, ExplainError) as error:
-        click.echo(f"gslb: {error}", err=True)
+        echo(f"gslb: {error}", err=True)
         return EXIT_FAILURE
     show(explanation, partial(render.print_explanation, verbose=verbose), as_json=as_json)
     return EXIT_OK
@@ -146,7 +145,7 @@ def _explain_offline(directory: Path, name: str, client_text: str) -> Explanatio
     try:
         database, asn = _open_databases(config)
     except GeoError as error:
-        click.echo(f"gslb: {error}", err=True)
+        echo(f"gslb: {error}", err=True)
         database = None
         asn = None
     locator = Locator(database, plan.services, plan.corrections, asn)

@@ -79,7 +79,7 @@ def print_node_statuses(responses: Responses[NodeStatus]) -> None:
             console.print(f"[red]{escape(status.node.node)}: {escape(problem)}[/]")
     for status in statuses:
         console.print(_heading(status))
-        rows = table("  component", "state", "reason")
+        rows = table("component", "state", "reason", indent="  ")
         for component, markup, reason in (
             *_alert_rows(status),
             *_override_rows(status),
@@ -93,7 +93,7 @@ def print_node_statuses(responses: Responses[NodeStatus]) -> None:
             *_process_rows(status.node),
             *_store_rows(status.store),
         ):
-            rows.add_row(f"  {escape(component)}", markup, escape(reason))
+            rows.add_row(escape(component), markup, escape(reason))
         console.print(rows)
     print_failures(responses.failures)
 

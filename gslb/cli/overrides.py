@@ -18,9 +18,10 @@ from gslb.admin.config_responses import AdminUrls
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, request_first, show
 from gslb.cli.cluster import find_access, node_urls
+from gslb.cli.layout import echo
 from gslb.cli.options import duration, node_options, together
 from gslb.cli.server_wait import wait_for_servers
-from gslb.cli.terminal import escape, new_console
+from gslb.cli.terminal import Output, escape
 from gslb.common.json_documents import json_fields
 from gslb.common.text import some_names
 from gslb.control.cluster.nodes.models import NodeStatus
@@ -39,7 +40,7 @@ NOT_DRAINED = (
     "Nothing was changed. If the pool has no other usable server, bring one up, or drain the region "
     "instead. --break-glass skips this check."
 )
-_progress = new_console(stderr=True)  # standard output is reserved for what programs read
+_progress = Output(stderr=True)  # standard output is reserved for what programs read
 
 
 def _wait_time(context: click.Context, option: click.Parameter, text: str | None) -> float | None:
@@ -233,14 +234,14 @@ def _override(
         is_removal = action == "auto" or (action == "weight" and "percent" not in body)
         undo = "" if is_removal else _undo_command(action, target)
         if warning := _partial_warning(urls, responses, refusing, undo):
-            click.echo(warning, err=True)
+            echo(warning, err=True)
         return EXIT_ERROR
     if not responses.received:
         return EXIT_FAILURE
     if not node and not as_json and not parsed_target.pool:
         accepted = [urls[name] for name in responses.received]
         if warning := _unreached_warning(accepted):
-            click.echo(warning)
+            echo(warning)
     return _wait_for_drain(urls, target, wait_s) if wait_s else EXIT_OK
 
 
@@ -343,17 +344,15 @@ def _drain_cost(
 def _print_dry_run(cost: DrainCost) -> None:
     _print_cost(cost)
     if not cost.lost_logins:
-        click.echo("no user is expected to have to log in again")
+        echo("no user is expected to have to log in again")
 
 
 def _print_cost(cost: DrainCost) -> None:
     """Print which names can't move, and who will have to log in again."""
     if cost.stranded_names:
-        click.echo(
-            f"no other region can serve {some_names(cost.stranded_names)}; see `gslb zone claims`"
-        )
+        echo(f"no other region can serve {some_names(cost.stranded_names)}; see `gslb zone claims`")
     if cost.moved_services:
-        click.echo(
+        echo(
             f"{some_names(cost.moved_services)}: sessions move at once, because the failback is "
             "manual. A region's drain with --sessions-until lets them go on writing there."
         )
@@ -363,11 +362,11 @@ def _print_cost(cost: DrainCost) -> None:
         if loss.networks:
             noun = "networks" if loss.networks > 1 else "network"
             users = f"users from about {loss.networks} {noun}"
-        click.echo(f"{loss.region}: {users} will have to log in again: {loss.reason}")
+        echo(f"{loss.region}: {users} will have to log in again: {loss.reason}")
     if any(loss.networks for loss in losses):
-        click.echo("These are the networks that DNS sees: one may be a resolver with many users.")
+        echo("These are the networks that DNS sees: one may be a resolver with many users.")
     if losses:
-        click.echo(
+        echo(
             "Logins that all regions can read are not affected; see docs/howto/sessions.md for the "
             "others."
         )

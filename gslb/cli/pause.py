@@ -22,6 +22,7 @@ from gslb.admin import client
 from gslb.admin.access_file import ACCESS_FILE, AdminUrl
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.cluster import edge_urls
+from gslb.cli.layout import echo
 from gslb.cli.options import duration, node_options
 from gslb.common.text import counted, quoted, some_names
 from gslb.control.overrides.pauses.models import PausedNode, PauseReport, PauseResponse
@@ -140,7 +141,7 @@ def pause(
 
 def _say(text: str) -> None:
     with contextlib.suppress(OSError):  # a closed terminal must not keep the service paused
-        click.echo(text, err=True)
+        echo(text, err=True)
 
 
 def _print_result(result: PauseResult) -> None:
@@ -151,9 +152,9 @@ def _print_result(result: PauseResult) -> None:
     elif result.exit_code:
         _say(f"gslb: the command failed with exit code {result.exit_code}")
     if result.has_primary_moved:
-        click.echo("the primary has moved")
+        echo("the primary has moved")
     elif result.has_primary_moved is False and not (result.errors or result.exit_code):
-        click.echo(
+        echo(
             "the primary has not moved: if the command has only started a switchover, requests "
             "may still fail, which --until-moved prevents"
         )
@@ -161,7 +162,7 @@ def _print_result(result: PauseResult) -> None:
     text += f"; {result.failed} failed"
     if result.unanswered:
         text += f", {result.unanswered} without a response so far"
-    click.echo(text)
+    echo(text)
 
 
 class OperatorCommand:

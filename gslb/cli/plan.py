@@ -20,9 +20,10 @@ from gslb.admin.access_file import AdminUrl
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, request_any
 from gslb.cli.cluster import current_texts, find_access, node_urls
 from gslb.cli.delegation import parent_option, server_address
+from gslb.cli.layout import echo, verbatim
 from gslb.cli.options import config_option, json_option, node_option, secrets_option
 from gslb.cli.render import console, table
-from gslb.cli.terminal import escape, new_console
+from gslb.cli.terminal import escape
 from gslb.common import packaged_data
 from gslb.common.json_documents import dumps
 from gslb.common.text import counted
@@ -57,7 +58,6 @@ DS_RECORD = (
     "{} has a DS record in its parent zone, but {}: with new NS records, most resolvers would "
     'answer SERVFAIL. See "Move a signed domain" in docs/reference/dnssec.md'
 )
-WIDTH = 80  # of the table
 COUNTRIES_SHOWN = 3
 TTLS_SHOWN = 20
 _HOST = re.compile(r"(?=.*[.:])[a-z0-9:.\[\]-]+", re.IGNORECASE).fullmatch
@@ -113,7 +113,7 @@ def plan(
     new = _load(directory, environment)
     if against is not None and _is_server(against):
         for problem in new.problems:
-            click.echo(str(problem), err=True)
+            echo(str(problem), err=True)
         code = _compare_with_server(new, against, parent, as_json=as_json)
         if code == EXIT_OK and new.problems:
             return EXIT_FAILURE
@@ -139,7 +139,7 @@ def plan(
         (region, address) for region, change in changes.addresses.items() for address in change.new
     ]
     if addresses and not without_secrets:
-        click.echo(f"probing the new addresses of {', '.join(changes.addresses)}", err=True)
+        echo(f"probing the new addresses of {', '.join(changes.addresses)}", err=True)
     unreachable = {} if without_secrets else _unreachable_addresses(new.config, new.plan, addresses)
     if as_json:
         result = {
@@ -149,11 +149,11 @@ def plan(
             "problems": [str(problem) for problem in new.problems],
             "notes": new_notes,
         }
-        click.echo(json.dumps(result, indent=2))
+        verbatim(json.dumps(result, indent=2))
     else:
         _print_comparison(changes, unreachable, new.problems)
         for note in new_notes:
-            click.echo(f"note: {note}")
+            echo(f"note: {note}")
     return EXIT_FAILURE if changes or new.problems else EXIT_OK
 
 
@@ -308,19 +308,17 @@ def _compare_with_server(new: _Loaded, server: str, parent: str | None, *, as_js
     results = asyncio.run(_query_server(new.config, new.plan, new.locator, server, parent_address))
     unchecked = _unchecked_regions(new.config)
     if as_json:
-        click.echo(dumps({"server": server, "zones": results, "unchecked": unchecked}, indent=2))
+        verbatim(dumps({"server": server, "zones": results, "unchecked": unchecked}, indent=2))
     else:
         for zone, result in results.items():
             _print_zone(zone, result, server)
         if new.config.services:
-            click.echo("failover is not compared: these are the answers while all regions are up")
+            echo("failover is not compared: these are the answers while all regions are up")
         for service, regions in unchecked.items():
-            click.echo(
-                f"{service}: clients never leave a region that has no check: {', '.join(regions)}"
-            )
+            echo(f"{service}: clients never leave a region that has no check: {', '.join(regions)}")
     for zone, result in results.items():
         if result.dnssec_problem:
-            click.echo(f"gslb: {DS_RECORD.format(zone, result.dnssec_problem)}", err=True)
+            echo(f"gslb: {DS_RECORD.format(zone, result.dnssec_problem)}", err=True)
     if any(result.dnssec_problem for result in results.values()):
         return EXIT_ERROR
     if any(result.differences or result.signed is None for result in results.values()):
@@ -358,15 +356,12 @@ async def _query_server(
         address = await resolve_server(host, int(port) if port.isdigit() else 53)
     keys = KeyDirectory(config.secrets.dnssec)
     rings = {zone: keys.read(zone) for zone, section in config.zones.items() if section.dnssec}
-    return await compare_zones(plan, locator, address, parent, rings, partial(click.echo, err=True))
+    return await compare_zones(plan, locator, address, parent, rings, partial(echo, err=True))
 
 
 def _print_zone(zone: str, result: ZoneComparison, server: str) -> None:
-    console = new_console(width=WIDTH)
     if result.differences:
-        rows = table("name", "type", "clients", server, "here")
-        for column in rows.columns:
-            column.overflow = "fold"
+        rows = table("name", "type", "clients", escape(server), "here")
         for difference in result.differences:
             countries = _countries(difference.countries)
             rows.add_row(
@@ -378,22 +373,20 @@ def _print_zone(zone: str, result: ZoneComparison, server: str) -> None:
             )
         console.print(rows)
     for ttl in result.ttls[:TTLS_SHOWN]:
-        click.echo(
-            f"{ttl.name} {ttl.type}: the TTL is {ttl.their_ttl_s} s there, {ttl.our_ttl_s} s here"
-        )
+        echo(f"{ttl.name} {ttl.type}: the TTL is {ttl.their_ttl_s} s there, {ttl.our_ttl_s} s here")
     if len(result.ttls) > TTLS_SHOWN:
-        click.echo(f"{len(result.ttls) - TTLS_SHOWN:,} more TTLs differ: see --json")
+        echo(f"{len(result.ttls) - TTLS_SHOWN:,} more TTLs differ: see --json")
     outcome = (
         counted(len(result.differences), "difference") if result.differences else "no difference"
     )
-    click.echo(f"{zone}: {outcome} in {result.compared:,} answers, without its NS and SOA records")
+    echo(f"{zone}: {outcome} in {result.compared:,} answers, without its NS and SOA records")
     if not result.transfer_allowed:
-        click.echo(
+        echo(
             f"{server} allows no zone transfer: names that exist only there were not compared, "
             "except for common ones"
         )
     if result.signed is None:
-        click.echo(
+        echo(
             f"could not determine whether the parent zone has a DS record: {result.ds_error}. "
             "See --parent"
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from gslb.cli.layout import echo
 from gslb.common.text import some_names
 from gslb.model.findings import accept_option
 from gslb.tools.drill.preflight import Preflight
@@ -13,7 +14,7 @@ def print_preflight(result: Preflight, *, err: bool = False) -> None:
     """Print the result, with the findings and the conclusion last. `err` selects standard error."""
 
     def line(label: str, color: str | None, text: str) -> None:
-        click.echo(f"{click.style(f'{label:<12}', fg=color)}{text}", err=err)
+        echo(f"{click.style(f'{label:<13}', fg=color)}{text}", err=err)
 
     by_receivers: dict[str, list[str]] = {}
     for service in result.services:
@@ -32,16 +33,16 @@ def print_preflight(result: Preflight, *, err: bool = False) -> None:
         line(label, color, f"{finding.text} [{finding.name}]")
 
     if result.switchover:
-        click.echo("\nA live drill would be refused. Make a planned switchover instead:", err=err)
+        echo("\nA live drill would be refused. Make a planned switchover instead:", err=err)
         for number, step in enumerate(result.switchover, 1):
-            click.echo(f"{number}. {step.text}", err=err)
+            echo(f"{number}. {step.text}", err=err)
             if step.command:
-                click.echo(f"     {step.command}", err=err)
-        click.echo(err=err)
+                echo(f"     {step.command}", err=err)
+        echo(err=err)
 
     what = "planned switchover" if result.switchover else "drill"
     conclusion = f"A {what} of {result.region} " + ("can start." if result.ok else "can't start.")
     if not result.ok and all(finding.can_accept for finding in result.findings):
         option = accept_option((), (finding.name for finding in result.findings))
         conclusion += f" To go on anyway, add {option}"
-    click.echo(conclusion, err=err)
+    echo(conclusion, err=err)

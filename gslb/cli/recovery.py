@@ -21,6 +21,7 @@ from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, request_all
 from gslb.cli.apply import apply_at_once, confirmed_texts
 from gslb.cli.certificates import CertificateList, post_to_edge, request_renewal
 from gslb.cli.cluster import edge_urls, node_urls
+from gslb.cli.layout import echo
 from gslb.cli.skipped_hosts import skipped_hosts
 from gslb.control.certificates.acme.models import DeactivationResponse
 from gslb.control.cluster.members import ALIVE_S
@@ -57,7 +58,7 @@ def recover(names: Sequence[str], *, yes: bool, user: str | None, accept: Sequen
         while (recovery := Recovery.read(directory)).steps_done < len(steps):
             title, step = steps[recovery.steps_done]
             if title:
-                click.echo(f"\n== {title}")
+                echo(f"\n== {title}")
             recovery = replace(recovery, steps_done=recovery.steps_done + 1)
             folder = ClusterFolder(directory)
             step(folder, recovery)
@@ -66,12 +67,10 @@ def recover(names: Sequence[str], *, yes: bool, user: str | None, accept: Sequen
     except GslbError as error:
         _print_tasks([*recovery.delegation, *recovery.tasks])
         command = f"gslb hosts remove {' '.join(recovery.compromised)} --compromised"
-        click.echo(f"\nThe recovery isn't finished: {error}\nTo continue, run: {command}", err=True)
+        echo(f"\nThe recovery isn't finished: {error}\nTo continue, run: {command}", err=True)
         return EXIT_FAILURE
     _print_tasks(recovery.tasks)
-    click.echo(
-        f"\nThe cluster has recovered from the compromise of {', '.join(recovery.compromised)}."
-    )
+    echo(f"\nThe cluster has recovered from the compromise of {', '.join(recovery.compromised)}.")
     (directory / RECOVERY_FILE).unlink()
     return EXIT_OK
 
@@ -81,11 +80,9 @@ def _set_edits_aside(directory: Path, compromised: Sequence[str]) -> None:
     urls = files.other_edges(directory, compromised)
     texts = confirmed_texts(CONFIG_DIRECTORY, urls) if urls else None
     if texts is None:
-        click.echo(
-            f"warning: no edge supplies a confirmed version, so {CONFIG}/ is applied as it is"
-        )
+        echo(f"warning: no edge supplies a confirmed version, so {CONFIG}/ is applied as it is")
     elif copy := files.set_edits_aside(directory, texts):
-        click.echo(f"{CONFIG}/ has the confirmed version again. Your edits are in {copy}/.")
+        echo(f"{CONFIG}/ has the confirmed version again. Your edits are in {copy}/.")
 
 
 def _steps(user: str | None, accept: Sequence[str]) -> list[tuple[str, Step]]:
@@ -128,7 +125,7 @@ def _install(
         time.sleep(ALIVE_S)  # the edges count the attacker's nodes as running for this long
         skipped = skipped_hosts(folder, accept)
     errors = [skipped] if skipped else []
-    if failed := install_hosts(folder, folder.hosts, user, click.echo, accepted):
+    if failed := install_hosts(folder, folder.hosts, user, echo, accepted):
         errors.append(f"repair or remove {', '.join(failed)}: each host needs the new secrets")
     if errors:
         raise GslbError("\n".join(errors))
@@ -137,13 +134,13 @@ def _install(
 def _deactivate_accounts(_: ClusterFolder, recovery: Recovery) -> None:
     """Each edge has its own account, so the others keep theirs."""
     for key in recovery.edge_keys:
-        click.echo("\n== Deactivating the edge's ACME account")
+        echo("\n== Deactivating the edge's ACME account")
         urls = edge_urls(CONFIG_DIRECTORY, None)
         path = "/certificates/deactivate-account"
         if post_to_edge(urls, path, DeactivationResponse, {"node_key": key}).had_account:
-            click.echo("The account is deactivated.")
+            echo("The account is deactivated.")
         else:
-            click.echo(
+            echo(
                 "The CA has no account with its key. If this edge has ever ordered a certificate, "
                 "the key was changed: ask the CA to deactivate that account."
             )
@@ -171,7 +168,7 @@ def _request(name: str, *, revoke: bool) -> None:
     except client.NodeRefused as error:
         if error.status != HTTPStatus.NOT_FOUND:
             raise
-        click.echo(f"warning: {error}", err=True)
+        echo(f"warning: {error}", err=True)
 
 
 def _wait_for_certificates(folder: ClusterFolder, recovery: Recovery) -> None:
@@ -189,7 +186,7 @@ def _wait_for_certificates(folder: ClusterFolder, recovery: Recovery) -> None:
         if len(leaks) != shown:
             shown = len(leaks)
             progress_at = time.monotonic()
-            click.echo(f"{shown} left")
+            echo(f"{shown} left")
 
         names = {leak.name for leak in leaks}
         orders = [order for edge in edges for order in edge.certificate_orders]
@@ -212,6 +209,6 @@ def _wait_for_certificates(folder: ClusterFolder, recovery: Recovery) -> None:
 
 
 def _print_tasks(tasks: Sequence[str]) -> None:
-    click.echo("\nOnly you can do the following:")
+    echo("\nOnly you can do the following:")
     for number, task in enumerate(tasks, 1):
-        click.echo(f"{number}. {task}")
+        echo(f"{number}. {task}")

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 import click
 
+from gslb.cli.layout import verbatim
 from gslb.cli.main import COMMANDS_BY_TASK, cli
 
 
@@ -66,4 +67,4 @@ def _row(*cells: str) -> str:
 
 
 if __name__ == "__main__":
-    click.echo(reference())
+    verbatim(reference())

@@ -18,6 +18,7 @@ from gslb.admin.reload_responses import ReloadResult, RestartAccepted
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses
 from gslb.cli.cluster import find_access, host_urls
+from gslb.cli.layout import echo
 from gslb.cli.options import accept_findings_option, node_options
 from gslb.cli.rollout import Ended, problems_of
 from gslb.cli.terminal import escape
@@ -90,8 +91,8 @@ def reload_nodes(directory: Path, *, node: str | None, as_json: bool, **query: s
             # Zone files are skipped, since the nodes read them anyway.
             load(directory, environment=dict(os.environ), zones=NoZones())
         except ConfigError as error:
-            click.echo(str(error), err=True)
-            click.echo("gslb: nothing was reloaded: every node keeps its configuration", err=True)
+            echo(str(error), err=True)
+            echo("gslb: nothing was reloaded: every node keeps its configuration", err=True)
             return EXIT_ERROR
     urls = host_urls(directory, node, as_json=as_json)
     return _reload_each(urls, as_json=as_json, **query)
@@ -108,14 +109,14 @@ def _reload_each(urls: Mapping[str, AdminUrl], *, as_json: bool, **query: str) -
             _follow(client.parse(ReloadResult, document, name), url, as_json=as_json)
             responses.add(name, document, ReloadResult)
         except (Ended, client.RequestFailed) as error:
-            responses.add_failure(name, error)
+            responses.add_failure(name, error, url)
             if isinstance(error, client.NodeRefused):
                 responses.documents[name] |= error.body
                 problems += problems_of(error)
             has_failed |= not isinstance(error, client.NodeUnreachable) or error.was_connected
     responses.show(lambda _: render.print_failures(responses.failures), as_json=as_json)
     for text in dict.fromkeys(problems):  # the nodes of a host read the same files
-        click.echo(f"  {text}", err=as_json)
+        echo(f"  {text}", err=as_json)
     if has_failed:
         return EXIT_ERROR
     return EXIT_OK if responses.received else EXIT_FAILURE
@@ -155,10 +156,10 @@ def _follow(result: ReloadResult, url: AdminUrl, *, as_json: bool) -> None:
             f"{PUBLIC_FILE} again. Make the change with `gslb apply`",
         )
     keys = ", ".join(state.needs_restart)
-    click.echo(f"{name}: done{keys and f': stop and start it to change {keys}'}", err=as_json)
+    echo(f"{name}: done{keys and f': stop and start it to change {keys}'}", err=as_json)
     if state.source == "bundles":
         text = f"  it ignores its YAML files, and has read its secrets and {PUBLIC_FILE} again"
-        click.echo(text, err=as_json)
+        echo(text, err=as_json)
 
 
 def _reload(name: str, url: AdminUrl, **query: str) -> JsonObject:
@@ -194,7 +195,7 @@ def _progress(name: str) -> Iterator[None]:
 
     def show_waiting() -> None:
         while not done.wait(PROGRESS_S):
-            click.echo(f"{name}: still waiting after {time.monotonic() - started:.0f} s", err=True)
+            echo(f"{name}: still waiting after {time.monotonic() - started:.0f} s", err=True)
 
     threading.Thread(target=show_waiting, daemon=True).start()
     try:
@@ -221,11 +222,11 @@ def restart(directory: Path, node: str | None, as_json: bool) -> int:
             before = client.request(
                 url, "/restart", RestartAccepted, method="POST", author=client.operator()
             )
-            click.echo(f"{name}: restarting", err=True)
+            echo(f"{name}: restarting", err=True)
             with _progress(name):
                 result = _wait_for_restart(url, before)
         except GslbError as error:
-            responses.add_failure(name, error)
+            responses.add_failure(name, error, url)
             if isinstance(error, client.NodeUnreachable) and not error.was_connected:
                 continue
             code = EXIT_ERROR

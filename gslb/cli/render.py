@@ -1,10 +1,9 @@
-"""Renders responses of the admin API for a terminal, using rich."""
+"""Renders responses of the admin API for a terminal."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-
-from rich.table import Table
+from dataclasses import replace
 
 from gslb.admin.explanation import (
     FRONT_DOOR,
@@ -14,7 +13,7 @@ from gslb.admin.explanation import (
     NamedLocation,
 )
 from gslb.cli.answers import Failure
-from gslb.cli.terminal import escape, new_console
+from gslb.cli.terminal import Output, Table, escape
 from gslb.control.overrides.models import DrainReport
 from gslb.control.rollout.models import ConfigurationState
 from gslb.model import Factor, State
@@ -31,7 +30,6 @@ COLOURS = {
     "half_open": "yellow",
     "panic": "red",
 }
-EXPLAIN_WIDTH = 120  # two columns of sentences are hard to read if they are wider
 _MODEL_COLUMNS = (
     "region",
     "allowed",
@@ -41,6 +39,7 @@ _MODEL_COLUMNS = (
     "slow start",
     "passive health",
     "total",
+    "",
 )
 _ORDINALS = "first", "second", "third", "fourth", "fifth"
 _FRONT_DOOR_MODES = {
@@ -49,7 +48,7 @@ _FRONT_DOOR_MODES = {
     "proxy": "forward",
 }
 
-console = new_console()
+console = Output()
 
 
 def state(text: str) -> str:
@@ -57,9 +56,9 @@ def state(text: str) -> str:
     return f"[{COLOURS.get(text, 'white')}]{escape(text)}[/]"
 
 
-def table(*columns: str) -> Table:
+def table(*columns: str, indent: str = "") -> Table:
     """Create a borderless table with these headings."""
-    return Table(*columns, box=None, pad_edge=False, header_style="bold")
+    return Table(columns, indent)
 
 
 def _format_location(location: NamedLocation) -> str:
@@ -147,15 +146,11 @@ def _describe_client(explanation: Explanation) -> str:
 
 def _print_regions(regions: Sequence[ExplainedRegion]) -> None:
     """Print the steps of the model. A row that ends early gives the rest of its line to the reason."""
-    rows = [_MODEL_COLUMNS, *map(_model_cells, regions)]
-    widths = [
-        max(len(row[index]) for row in rows if index < len(row) - 1)
-        for index in range(len(_MODEL_COLUMNS) - 1)
-    ]
-    styles = ["bold", *("green" if region.selected else "none" for region in regions)]
-    for row, style in zip(rows, styles, strict=True):
-        padded = (cell.ljust(width) for cell, width in zip(row[:-1], widths, strict=False))
-        console.print(escape("  ".join((*padded, row[-1]))), style=style)
+    rows = table(*_MODEL_COLUMNS)
+    for region in regions:
+        style = "green" if region.selected else "none"
+        rows.add_row(*(f"[{style}]{escape(cell)}[/]" for cell in _model_cells(region)))
+    console.print(rows)
 
 
 def _model_cells(region: ExplainedRegion) -> tuple[str, ...]:
@@ -165,18 +160,19 @@ def _model_cells(region: ExplainedRegion) -> tuple[str, ...]:
     if region.state in {State.DOWN, State.DRAINING}:
         return region.name, allowed, f"{region.state.value}: {region.reason}"
     up = f"{region.votes_up}/{region.votes}" if region.votes else region.state.value
-    factors = map(str, region.traffic_weight.factors.values())
+    factors = region.traffic_weight.factors
     return (
         region.name,
         allowed,
         "forced" if region.forced else up,
-        *factors,
+        *(str(replace(factor, reason="")) for factor in factors.values()),
         str(Factor(region.total_weight)),
+        "; ".join(f"{name}: {factor}" for name, factor in factors.items() if factor.reason),
     )
 
 
 def _print_evidence(regions: Iterable[ExplainedRegion]) -> None:
-    rows = table("region", "distance", "health", "evidence", "", "reason")
+    rows = table("region", "distance", "health", "", "evidence", "reason")
     for region in regions:
         distance = f"{region.distance_km:,} km" if region.distance_km is not None else "?"
         reasons = "; ".join(f"{note.stage}: {note.reason}" for note in region.notes)
@@ -184,11 +180,11 @@ def _print_evidence(regions: Iterable[ExplainedRegion]) -> None:
             escape(region.name),
             distance,
             state(region.state),
-            escape(evidence(region)),
             "[green]in[/]" if region.selected else "out",
+            escape(evidence(region)),
             escape(reasons),
         )
-    console.print(rows, width=min(console.width, EXPLAIN_WIDTH))
+    console.print(rows)
 
 
 def _print_steered_answer(kind: str, answer: ExplainedAnswer) -> None:
@@ -228,10 +224,10 @@ def print_failures(failures: Mapping[str, Failure], prefix: str = "") -> None:
         {
             name: f"[red]{prefix}{escape(failure.message)}[/]"
             for name, failure in failures.items()
-            if not failure.is_not_running
+            if not failure.is_stopped_here
         }
     )
-    not_running = [name for name, failure in failures.items() if failure.is_not_running]
+    not_running = [name for name, failure in failures.items() if failure.is_stopped_here]
     if not_running:
         console.print(f"not running here: {escape(', '.join(not_running))}")
 

@@ -11,12 +11,11 @@ from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import Any, TypeVar
 
-import click
-
 from gslb.admin import client
 from gslb.admin.access_file import AccessUrl, AdminUrl
 from gslb.admin.responses import ErrorResponse
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
+from gslb.cli.layout import echo, verbatim
 from gslb.cli.options import exit_on_signals
 from gslb.common import json_documents
 from gslb.config.files.bundle import Manifest, serialized, sign
@@ -112,23 +111,23 @@ class RolloutSession:
         self.result = ApplyResult()
 
     def say(self, text: str) -> None:
-        click.echo(text, err=self._as_json)
+        echo(text, err=self._as_json)
 
     def finish(self, code: int, summary: str) -> int:
         """Print the outcome, and return the exit code."""
         self.result.ok = code == EXIT_OK
         self.result.summary = summary
         if self._as_json:
-            click.echo(json_documents.dumps(self.result, indent=2))
+            verbatim(json_documents.dumps(self.result, indent=2))
         else:
-            click.echo(summary, err=code != EXIT_OK)
+            echo(summary, err=code != EXIT_OK)
         return code
 
     def confirm(self, question: str, *, yes: bool) -> None:
         """End the command unless the operator agrees."""
         if yes:
             return
-        click.echo(f"{question} [y/N] ", nl=False, err=True)
+        echo(f"{question} [y/N] ", nl=False, err=True)
         answer = sys.stdin.readline()
         if not answer:
             raise Ended(EXIT_ERROR, "\nNothing was changed: without a terminal, add --yes.")

@@ -6,6 +6,7 @@ import json
 
 import click
 
+from gslb.cli.layout import verbatim
 from gslb.config.json_schema import FILES, json_schema
 
 
@@ -17,4 +18,4 @@ def schema(file: str) -> None:
     With it, editors complete and check the keys. Save it, and name it in the first line of the YAML
     file: # yaml-language-server: $schema=PATH
     """
-    click.echo(json.dumps(json_schema(file), indent=2))
+    verbatim(json.dumps(json_schema(file), indent=2))

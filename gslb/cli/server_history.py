@@ -8,16 +8,13 @@ from collections.abc import Sequence
 from itertools import groupby
 from pathlib import Path
 
-from rich.table import Table
-
 from gslb.admin.access_file import AdminUrl
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, is_local, request_any, show
 from gslb.cli.cluster import node_urls, region_urls
 from gslb.cli.history import DAY_S, TIMEOUT_S, format_time
-from gslb.cli.terminal import escape
+from gslb.cli.terminal import Table, escape
 from gslb.common.text import counted
-from gslb.control.status.history.period import period
 from gslb.control.traffic.history.database import AGE_MAX_S
 from gslb.control.traffic.history.models import (
     INTERVAL_S,
@@ -41,11 +38,14 @@ def history_urls(directory: Path, node: str | None, region: str | None) -> list[
 
 
 def show_history(
-    urls: Sequence[AdminUrl], since: str, until: str | None, *, as_json: bool, **filters: str | None
+    urls: Sequence[AdminUrl],
+    from_s: float,
+    to_s: float | None,
+    *,
+    as_json: bool,
+    **filters: str | None,
 ) -> int:
     """Print the history of the servers that match the filters, and return the exit code."""
-    # A time of day is in the operator's time zone, which the node doesn't know.
-    from_s, to_s = period(since, until, time.time())
     query = {name: value for name, value in filters.items() if value}
     # `gslb servers` prints pool/server, and `gslb drain` takes region/pool/server.
     if (server := query.get("server")) and "unix:" not in server:
@@ -55,7 +55,7 @@ def show_history(
     if to_s == from_s:
         to_s += INTERVAL_S  # "from 16:20 until 16:20" means that minute
     query["from"] = f"{from_s:.3f}"
-    if until:
+    if to_s is not None:
         query["to"] = f"{to_s:.3f}"
     path = "/cluster/server-metrics"
     metrics = request_any(urls, path, ServerMetrics, timeout_s=TIMEOUT_S, **query)
@@ -87,18 +87,17 @@ def _print(metrics: ServerMetrics, *, with_steps: bool) -> None:
 
 
 def _totals_table(servers: Sequence[RegionSeries], metrics: ServerMetrics) -> Table:
-    rows = render.table("  server", *FIGURES, "slowest")
-    rows.columns[0].overflow = "fold"  # wrap instead of truncating
+    rows = render.table("server", *FIGURES, "slowest", indent="  ")
     for series in servers:
-        name = f"  {escape(series.server)}{'*' if series.is_partial else ''}"
+        name = f"{escape(series.server)}{'*' if series.is_partial else ''}"
         rows.add_row(name, *_figures(series.total), _slowest_step(series, metrics))
     return rows
 
 
 def _steps_table(series: RegionSeries) -> Table:
-    rows = render.table(f"  {escape(series.server)}", *FIGURES)
+    rows = render.table(escape(series.server), *FIGURES, indent="  ")
     for sample in series.samples:
-        rows.add_row(f"  {format_time(sample.at_unix_s)}", *_figures(sample))
+        rows.add_row(format_time(sample.at_unix_s), *_figures(sample))
     return rows
 
 

@@ -13,14 +13,14 @@ from collections.abc import Iterable, Mapping
 from gslb.admin.access_file import AdminUrl
 from gslb.admin.operators import SERVER_WAIT
 from gslb.cli.answers import request_all
-from gslb.cli.terminal import escape, new_console
+from gslb.cli.terminal import Output, escape
 from gslb.common.text import some_names
 from gslb.control.overrides.models import ServerWaitStatus
 from gslb.control.overrides.server_wait import Condition, WaitProgress
 
 POLL_S = 0.5
 TIMEOUT_S = 2.0  # dead nodes must not delay the next poll until the others forget the command
-_progress = new_console(stderr=True)
+_progress = Output(stderr=True)
 
 # By region and node; None for a node that hasn't answered.
 Answers = Mapping[str, Mapping[str, WaitProgress | None]]

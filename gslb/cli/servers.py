@@ -9,7 +9,6 @@ from pathlib import Path
 from urllib.parse import quote
 
 import click
-from rich.table import Table
 
 from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
@@ -17,9 +16,10 @@ from gslb.admin.responses import NodeVersion
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, request_all, show
 from gslb.cli.cluster import region_urls
+from gslb.cli.layout import echo, verbatim
 from gslb.cli.options import config_option, has_subcommand, json_option, node_option, together
 from gslb.cli.server_history import history_urls, show_history
-from gslb.cli.terminal import escape
+from gslb.cli.terminal import Table, escape
 from gslb.common.text import some_names
 from gslb.control.balancing.autoscaling.responses import PoolScaling, ScalingOverview
 from gslb.control.balancing.servers.responses import (
@@ -28,6 +28,7 @@ from gslb.control.balancing.servers.responses import (
     ServerDetails,
     ServerList,
 )
+from gslb.control.status.history.period import period
 from gslb.errors import GslbError
 from gslb.model import ServerKey
 from gslb.model.server_address import server_address
@@ -35,18 +36,7 @@ from gslb.model.server_address import server_address
 USAGE_STATUSES = frozenset({400, 401, 403, 422})  # HTTP statuses that mean invalid input
 CONFIRMATION_S = 10.0  # a change and its confirmation take up to two seconds each
 POLL_S = 0.25
-SERVER_COLUMNS = (
-    "  server",
-    "health",
-    "status",
-    "address",
-    "weight",
-    "limit",
-    "active",
-    "requests",
-    "failed",
-    "",
-)
+SERVER_COLUMNS = ("server", "health", "address", "weight", "active", "requests", "failed", "")
 region_options = together(
     config_option,
     click.option("--region", metavar="NAME", help="The region [default: the one on this host]."),
@@ -104,8 +94,12 @@ def servers(
     if has_subcommand():
         return None
     if since:
+        # A time of day is in the operator's time zone, which the node doesn't know.
+        from_s, to_s = period(since, until, time.time())
         urls = history_urls(directory, node, region)
-        return show_history(urls, since, until, as_json=as_json, region=region, **filters)
+        return show_history(
+            urls, from_s, to_s if until else None, as_json=as_json, region=region, **filters
+        )
     if until or any(filters.values()):
         raise click.UsageError("--until, --pool and --server need --since, such as --since 1h")
     responses = request_all(
@@ -235,8 +229,8 @@ def _send_change(
         document = client.request_json(url, path, method=method, body=body)
     except client.NodeRefused as error:
         if as_json:
-            click.echo(json.dumps(error.body, indent=2))
-        click.echo(f"gslb: {error}", err=True)
+            verbatim(json.dumps(error.body, indent=2))
+        echo(f"gslb: {error}", err=True)
         return EXIT_ERROR if error.status in USAGE_STATUSES else EXIT_FAILURE
     server: ServerDetails
     if method == "DELETE":
@@ -246,7 +240,7 @@ def _send_change(
         server = client.parse(ServerDetails, document, url)
         show(server, _print_server, as_json=as_json)
     if nodes := _wait_for_nodes(url, server):
-        click.echo(
+        echo(
             f"gslb: the change is saved, but not confirmed by {some_names(nodes)}. A node gets it "
             "as soon as it runs and shares a Redis with this one: see gslb status",
             err=True,
@@ -273,21 +267,20 @@ def _print_servers(responses: Responses[ServerList]) -> None:
     """Print a table of servers for each region."""
     for name, response in responses.received.items():
         render.console.print(f"[bold]{escape(name)}[/]")
-        rows = render.table(*SERVER_COLUMNS)
-        for column in rows.columns:
-            column.overflow = "fold"  # wrap instead of truncating
+        rows = render.table(*SERVER_COLUMNS, indent="  ")
         for server in response.servers:
+            limit = f"/{server.max_connections}" if server.max_connections else ""
+            # The notes mention a status that differs from the configured one.
+            is_usual = server.status == "ACTIVE" or "status" in server.differs
             rows.add_row(
-                f"  {escape(_name(server))}",
+                escape(_name(server)),
                 "[yellow]overloaded[/]" if server.overloaded else render.state(server.state),
-                escape(server.status),
                 escape(_address(server)),
                 str(server.weight),
-                str(server.max_connections or ""),
-                str(server.active_connections),
+                f"{server.active_connections}{limit}",
                 str(server.total_requests),
                 str(server.failed_requests),
-                escape("; ".join(_notes(server))),
+                escape("; ".join(_notes(server) if is_usual else [server.status, *_notes(server)])),
             )
         render.console.print(rows)
     render.print_failures(responses.failures)

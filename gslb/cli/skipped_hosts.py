@@ -9,10 +9,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
-import click
-
 from gslb.cli.answers import request_all
 from gslb.cli.cluster import find_access
+from gslb.cli.layout import echo
 from gslb.control.rollout.models import RolloutOverview
 from gslb.model import NodeId
 from gslb.model.findings import ConfigFinding, accept_option, parse_names, unaccepted
@@ -83,5 +82,5 @@ def _running_nodes(folder: ClusterFolder) -> set[str]:
     responses = request_all(access.urls if access else {}, "/rollout", RolloutOverview)
     errors = [one.message for one in responses.failures.values() if not one.is_not_running]
     if errors and not responses.received:
-        click.echo(f"warning: no edge tells which nodes are running: {errors[0]}", err=True)
+        echo(f"warning: no edge tells which nodes are running: {errors[0]}", err=True)
     return {node for view in responses.received.values() for node in (view.node, *view.others)}

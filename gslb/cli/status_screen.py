@@ -6,11 +6,11 @@ nodes are always shown.
 
 from __future__ import annotations
 
-import textwrap
 from collections.abc import Callable, Hashable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime, tzinfo
 
+from gslb.cli import layout
 from gslb.common.text import NAMES_MAX, quoted, some_names
 from gslb.control.status.cluster_responses import ClusterNode, ClusterRegion, ClusterResponse
 from gslb.control.status.history.entries import SHARED_KINDS
@@ -23,13 +23,17 @@ from gslb.model.units import rough_duration
 LINES_MAX = 40
 ROWS_MAX = 10  # in each section
 EVENT_TEXT_MAX = 200  # characters; `gslb history` has the rest
-EVENT_TEXT_MIN = 10  # columns, however narrow the screen is
-REASON_MIN = 6  # an event's reason is omitted if fewer columns are left
 # Three lines, so that the table fits into 80 columns.
 REGION_HEADER = (
-    ("", "", "", "", "", "", "errors", "errors", ""),
-    ("", "", "", "sent", "", "", "at the", "seen by", ""),
-    ("name", "state", "servers", "by DNS", "served", "req/s", "servers", "clients", "p95"),
+    "name",
+    "state",
+    "servers",
+    "sent\nby DNS",
+    "served",
+    "req/s",
+    "errors\nat the\nservers",
+    "errors\nseen by\nclients",
+    "p95",
 )
 
 # The only styles. A colour is always accompanied by a word with the same meaning.
@@ -165,17 +169,13 @@ class StatusScreen:
     def _regions(self) -> _Section:
         """Return a table. Regions in trouble come first, so that they are the last to be dropped."""
         regions = sorted(self._cluster.regions, key=lambda region: region.condition == "up")
-        table = [*REGION_HEADER, *map(_region_cells, regions)]
-        widths = [max(map(len, column)) for column in zip(*table, strict=True)]
-        lines = [
-            "".join(f"  {cell:{width}}" for cell, width in zip(row, widths, strict=True)).rstrip()
-            for row in table
-        ]
-        header = tuple(("", "", line) for line in lines[: len(REGION_HEADER)])
+        cells = [*map(_region_cells, regions)]
+        headings, *table = layout.table(REGION_HEADER, cells, self._width, "  ")
+        header = tuple(("", "", line) for line in headings)
         rows = []
-        for region, line in zip(regions, lines[len(header) :], strict=True):
+        for region, (line, *below) in zip(regions, table, strict=True):
             style = {"up": "", "down": CRITICAL}.get(region.condition, WARNING)
-            notes = self._wrap(self._region_notes(region), "    ", "    ")
+            notes = below + self._wrap(self._region_notes(region), "    ", "    ")
             rows.append([(style, line, ""), *(("", "", note) for note in notes)])
         title = f"Regions (all services, last {REPORTED_S:.0f} s)"
         return _Section(title, rows, weight=2, header=header)
@@ -244,7 +244,7 @@ class StatusScreen:
         names_node = event.subject == event.node
         reporter = event.node if event.nodes == 1 else f"{event.nodes} nodes"
         prefix = "" if names_node or event.kind in SHARED_KINDS else f"{reporter}: "
-        text = prefix + describe_event(event, EVENT_TEXT_MAX)
+        text = prefix + describe_event(replace(event, text=_shortened(event.text)))
         return self._row(text, self._time(event.at, seconds=True))
 
     # Text
@@ -264,13 +264,7 @@ class StatusScreen:
         return lines
 
     def _wrap(self, text: str, first: str = "", others: str = "") -> list[str]:
-        return textwrap.wrap(
-            text,
-            self._width,
-            initial_indent=first,
-            subsequent_indent=others,
-            break_on_hyphens=False,
-        )
+        return layout.wrap(text, self._width, first, others)
 
     def _local_time(self, at_s: float) -> datetime:
         return datetime.fromtimestamp(at_s, self._zone).astimezone(self._zone)
@@ -346,21 +340,17 @@ def change_key(cluster: ClusterResponse) -> Hashable:
     )
 
 
-def cut(text: str, width: int) -> str:
-    """Truncate a text to ``width`` columns, ending it with an ellipsis if it is too long."""
-    if len(text) <= width:
+def _shortened(text: str) -> str:
+    """Leave out the last words of a long text."""
+    if len(text) <= EVENT_TEXT_MAX:
         return text
-    start = text[: width - 1]
-    if start.count('"') % 2:  # an open quotation would turn the next one inside out
-        start = start[:-1]
-    return f'{start}…"' if start.count('"') % 2 else f"{start}…"
+    start = layout.wrap(text, EVENT_TEXT_MAX)[0]
+    # An open quotation would turn the next one inside out.
+    return f'{start} …"' if start.count('"') % 2 else f"{start} …"
 
 
-def describe_event(event: EventResponse, width: int) -> str:
-    """Describe an event with its author, who is never cut, and as much of the reason as fits."""
-    author = f" by {event.author}" if event.author else ""
-    text = cut(event.text, max(EVENT_TEXT_MIN, width - len(author))) + author
+def describe_event(event: EventResponse) -> str:
+    """Describe an event with its author and its reason."""
+    text = f"{event.text} by {event.author}" if event.author else event.text
     reason = event.details.get("reason")
-    if reason and len(text) + REASON_MIN < width:
-        return cut(f"{text}: {reason}", width)
-    return text
+    return f"{text}: {reason}" if reason else text

@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from gslb.cli.answers import EXIT_OK
+from gslb.cli.layout import echo
 from gslb.cli.options import DIRECTORY, FILE, OWN_DIRECTORY
 from gslb.common import packaged_data
 from gslb.config.load import load, read_text
@@ -96,14 +97,14 @@ def import_(
         imported = read_master_file(file, text, zone, notes)
     if notes.errors:
         for error in notes.errors:
-            click.echo(f"error: {error}", err=True)
+            echo(f"error: {error}", err=True)
         raise GslbError(
             "nothing was written, since answers would differ: fix the errors, or use --accept NAME"
         )
     servers = _nameservers(nameservers, imported, folder, notes)
     files = config_files(imported, folder, servers, _location, notes, file.name)
     for note in notes:
-        click.echo(f"note: {note}")
+        echo(f"note: {note}")
     if folder.main:
         config = add_to_folder(into, files)
     else:
@@ -111,18 +112,18 @@ def import_(
         try:
             config = load(into, environment=None)
         except ConfigError:
-            click.echo(
+            echo(
                 f"gslb: {into} was written, but has errors: fix them, and run gslb check",
                 err=True,
             )
             raise
     for note in config.zone_notes:
-        click.echo(f"note: {note}")
+        echo(f"note: {note}")
     counts = (
         f"{len(imported.records)} records, {len(imported.services)} services, "
         f"{len(imported.regions)} regions"
     )
-    click.echo(f"{into} has {imported.name}: {counts}")
+    echo(f"{into} has {imported.name}: {counts}")
     return EXIT_OK
 
 

@@ -187,7 +187,8 @@ def test_a_domain_from_route53_answers_the_same(old, config):
     }
 
 
-def test_each_difference_is_found_by_country_and_name(old, config):
+def test_each_difference_is_found_by_country_and_name(old, config, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
     old.start(
         OLD.replace("192.0.2.25", "192.0.2.26").replace("3600 MX", "60 MX")
         + "forgotten 300 A 192.0.2.99\n"

@@ -154,11 +154,9 @@ class Reader:
         def succeeds() -> bool:
             ended = self.network.run(host, "bash", "-c", script, folder=self.folder / host)
             last[:] = ended.stdout, ended.stderr
-            lines = [" ".join(line.split()) for line in ended.stdout.splitlines()]
+            output = " ".join(ended.stdout.split())  # at any width
             wanted = [" ".join(line.split()) for line in shown]
-            return ended.returncode == 0 and all(
-                any(one in line for line in lines) for one in wanted
-            )
+            return ended.returncode == 0 and all(one in output for one in wanted)
 
         try:
             until(succeeds, SHOWN_S, f"{command} on {host} shows {shown}")

@@ -170,8 +170,8 @@ class Recorder:
         os.environ.pop("SUDO_USER", None)
         os.chdir(self._folder)
 
-    def record(self) -> Recording:
-        """Play the scenario. Raises AssertionError if something has no sample."""
+    def play(self) -> None:
+        """Play the scenario. Raises AssertionError if it lacks a command with `--json`."""
         prepare(self._cluster)
         self._set_up()
         self._change()
@@ -179,12 +179,16 @@ class Recorder:
         self._add_node()
         self._lose_pool()
         self._stop()
+        lacking = sorted(set(_json_commands(cli)) - {key.split(" --")[0] for key in self._outputs})
+        assert not lacking, f"extend the scenario in {__name__} by the commands {lacking}"
 
+    def record(self) -> Recording:
+        """Play the scenario. Raises AssertionError if something has no sample."""
+        self.play()
         recording = self._recording
         lacking = [name for name in DECLARED_FIELDS if name not in self._values]
         saved = {name for files in recording.state.values() for name in files}
         lacking += sorted(set(get_args(StateFileName)) - saved)
-        lacking += sorted(set(_json_commands(cli)) - {key.split(" --")[0] for key in self._outputs})
         assert not lacking, f"extend the scenario in {__name__} by a sample of: {lacking}"
 
         # It has the kinds of rows that the scenario doesn't cause.

@@ -23,11 +23,6 @@ REPORTED_S = 20  # a report covers 10 s, and is up to 10 s old
 roughly = partial(pytest.approx, abs=0.12)
 
 
-@pytest.fixture(autouse=True)
-def wide_terminal(monkeypatch):
-    monkeypatch.setenv("COLUMNS", "200")
-
-
 def with_clients(new_cluster, spillover="outage", write_share=0.0):
     cluster = new_cluster(servers_per_region=1)
     configure(cluster, spillover=spillover)
@@ -55,7 +50,7 @@ def recent(cluster):
 def table(cluster):
     """Return the table of `gslb status`, by region and column."""
     lines = cluster.gslb("status").stdout.partition("Regions (all services")[2].splitlines()
-    columns = [" ".join(words).strip() for words in zip(*REGION_HEADER, strict=True)]
+    columns = [heading.replace("\n", " ") for heading in REGION_HEADER]
     rows = (re.split(r" {2,}", line.strip()) for line in lines)
     return {
         row[0]: dict(zip(columns, row, strict=True)) for row in rows if len(row) == len(columns)

@@ -138,11 +138,6 @@ def test_the_invariant_tells_true_verdicts_from_false_ones(level, text, unknown,
 # History
 
 
-@pytest.fixture(autouse=True)
-def wide_terminal(monkeypatch):
-    monkeypatch.setenv("COLUMNS", "200")
-
-
 def history(cluster, *arguments):
     return cluster.gslb("history", *arguments).stdout
 

@@ -16,7 +16,7 @@ from gslb.tools.drill.judge import Arrivals, Fault
 
 # Time ranges of the dashboard. Nodes keep older traffic only at a resolution of one minute.
 DASHBOARD_SPANS_S = (900, 3600, 21_600)
-_COLUMNS = "{:<8}{:<9}{:>9}{:>7}{:>7}{:>11}{:>7}{:>10}{:>10}"
+STEP_COLUMNS = ("step", "clients", "requests", *Symptom, "median", "p95")
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,10 +144,6 @@ def report_lines(report: LiveReport) -> Iterator[str]:
     for label, texts in _facts(report).items():
         for number, text in enumerate(texts):
             yield f"{'' if number else label:<16}{text}"
-    if rows := [row for step in report.steps for row in _rows(step)]:
-        yield ""
-        yield _COLUMNS.format("step", "clients", "requests", *Symptom, "median", "p95")
-        yield from rows
 
 
 def _facts(report: LiveReport) -> dict[str, Sequence[str]]:
@@ -189,13 +185,17 @@ def _facts(report: LiveReport) -> dict[str, Sequence[str]]:
     }
 
 
-def _rows(step: StepReport) -> Iterator[str]:
-    name = step.name
-    for clients, own in ("stayed", step.stayed), ("moved", step.moved), ("direct", step.direct):
-        if own.requests:
-            times = (f"{1000 * one:.0f} ms" if one else "-" for one in (own.median_s, own.p95_s))
-            yield _COLUMNS.format(name, clients, own.requests, *own.symptoms.values(), *times)
-            name = ""
+def step_rows(report: LiveReport) -> Iterator[tuple[str, ...]]:
+    """Yield the rows of the table with STEP_COLUMNS."""
+    for step in report.steps:
+        name = step.name
+        groups = {"stayed": step.stayed, "moved": step.moved, "direct": step.direct}
+        for clients, own in groups.items():
+            if own.requests:
+                counts = map(str, (own.requests, *own.symptoms.values()))
+                times = (f"{1000 * s:.0f} ms" if s else "-" for s in (own.median_s, own.p95_s))
+                yield name, clients, *counts, *times
+                name = ""
 
 
 def dashboard_url(node: str, begin_s: float, end_s: float) -> str:

@@ -20,7 +20,7 @@ def install_hosts(
     report: Callable[..., object],
     accept: Sequence[str] = (),
 ) -> list[str]:
-    """Install these hosts in turn, and return those that have failed. ``report`` is like `click.echo`."""
+    """Install these hosts in turn, and return those that have failed. ``report`` is like `layout.echo`."""
     failed = []
     for name in names:
         host = folder.hosts[name]

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
 from rich import box
+from rich.console import Console
 from rich.table import Table
 
-from gslb.cli.terminal import new_console
 from tests.lab.deployment.application import WORKERS
 from tests.lab.deployment.clients import Clients
 from tests.lab.deployment.control import ControlServer
@@ -174,7 +174,7 @@ def run_scenario(deployment: Deployment, monitor: Monitor, options: argparse.Nam
     scenario = Scenario(deployment, monitor)
     has_passed = run_checks(deployment, checks(scenario, deployment.sites, options))
     if scenario.last_wrong_answers_s:
-        new_console(width=120).print(failover_table(scenario))
+        Console(width=120, emoji=False, highlight=False).print(failover_table(scenario))
     return has_passed
 
 

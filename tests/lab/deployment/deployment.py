@@ -240,7 +240,7 @@ class Deployment:
         command += ["env", "--ignore-environment", f"--chdir={self.working_directory}"]
         command += [f"PATH={path}", f"HOME={self.home}", f"CURL_CA_BUNDLE={self._trusted}"]
         command += [f"SSL_CERT_FILE={self._trusted}", f"PYTHONPATH={self.laptop_source}"]
-        return [*command, "LANG=C.UTF-8", "TERM=xterm", "bash", "-c"]
+        return [*command, "LANG=C.UTF-8", "TERM=xterm", "COLUMNS=10000", "bash", "-c"]
 
     def run(
         self,

@@ -9,9 +9,10 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from rich import box
+from rich.console import Console
 from rich.table import Table
 
-from gslb.cli.terminal import escape, new_console
+from gslb.cli.terminal import escape
 from tests.lab.deployment.deployment import Deployment, log
 from tests.lab.deployment.scenario import FAILURES
 from tests.support.clusters.sandbox import ROOT
@@ -38,7 +39,7 @@ def run_checks(deployment: Deployment, selected: Iterable[tuple[str, Callable[[]
             results.add_row(title, "ok", remark)
             log(f"ok: {remark}")
 
-    new_console(width=120).print(results)
+    Console(width=120, emoji=False, highlight=False).print(results)
     return has_passed
 
 

@@ -48,7 +48,7 @@ def row(number=0, text="override: drain eu-west"):
 
 @pytest.fixture
 def shown(capsys, monkeypatch):
-    def show(*rows, limit=0, columns="80", **more):
+    def show(*rows, limit=0, columns="200", **more):
         monkeypatch.setenv("COLUMNS", columns)
         _print(response(events=rows, **more), limit)
         first, second, *lines = capsys.readouterr().out.splitlines()
@@ -61,11 +61,11 @@ def shown(capsys, monkeypatch):
 
 def test_a_line_names_the_author_however_long_the_rest_is(shown):
     long = "override: drain " + "api.example.com@eu-west " * 5
-    day, first, second = shown(row(), row(1, long))
+    day, *lines = shown(row(1, long), columns="80")
     assert "2025-12-24" in day
-    assert first.endswith("  override: drain eu-west by root for ada: new disks")
-    assert second.endswith("… by root for ada")
-    assert max(len(first), len(second)) <= 80
+    _, *words = " ".join(lines).split()
+    assert words == f"eu-west/a-host-with-a-long-name {long} by root for ada: new disks".split()
+    assert max(map(len, lines)) <= 80
 
 
 def test_only_the_last_lines_are_shown_without_a_begin(shown):
@@ -88,7 +88,7 @@ def test_missing_redis_and_storage_error_are_shown(shown):
 def summary(monkeypatch):
     monkeypatch.setenv("TZ", "UTC")
     time.tzset()
-    yield lambda **more: list(_summary(response(**more), width=0))
+    yield lambda **more: list(_summary(response(**more)))
     monkeypatch.undo()
     time.tzset()
 
@@ -159,7 +159,7 @@ def test_all_steps_are_shown_only_with_a_begin():
     steps = [row()] * (STEPS_MAX + 5)
     incident = Incident(text="down", level="page", from_unix_s=row().at, steps=steps)
     for show_all, count in ((False, STEPS_MAX), (True, len(steps))):
-        text = "\n".join(_summary(response(incidents=[incident]), 0, show_all=show_all))
+        text = "\n".join(_summary(response(incidents=[incident]), show_all=show_all))
         assert text.count("override: drain") == count
         assert ("5 earlier steps" in text) is not show_all
 

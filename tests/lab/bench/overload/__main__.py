@@ -17,10 +17,10 @@ from typing import NamedTuple
 
 import uvloop
 from rich import box
+from rich.console import Console
 from rich.table import Table
 
 from gslb.cli.options import exit_on_signals
-from gslb.cli.terminal import new_console
 from tests.lab.bench.overload import programs
 from tests.lab.bench.overload.loads import Burst, Peak, Result, send
 from tests.support.clusters.sandbox import ROOT
@@ -72,7 +72,7 @@ def run(server: str, limits: Sequence[int], addresses: Addresses) -> bool:
     table = Table(server, *titles, box=box.MARKDOWN)
     for load in LOADS:
         table.add_row(str(load), *(result.text for cell, result in results if cell.load == load))
-    new_console(width=200).print(table)
+    Console(width=200, emoji=False, highlight=False).print(table)
     print(f"Load average of 5 minutes: {os.getloadavg()[1]:.1f} on {os.cpu_count()} cores")
     missed = [cell for cell, result in results if cell.balancer == "gslb" and not result.meets_aim]
     for cell in missed:

@@ -308,7 +308,8 @@ def with_three_regions(madrid=MADRID):
     )
 
 
-def test_the_table_is_the_one_in_the_documentation(capsys):
+def test_the_table_is_the_one_in_the_documentation(capsys, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
     documented = (Path(__file__).parents[4] / "docs/reference/health.md").read_text()
     command, *lines = documented.partition("$ gslb explain ")[2].partition("```")[0].splitlines()
     name, _, client = command.split()
