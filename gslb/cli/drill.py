@@ -34,7 +34,9 @@ from gslb.tools.drill.report import (
     SERVER_FAULT_MIN_S,
     DrillReport,
     DrillSpec,
+    failure_lines,
     measurement_rows,
+    verdict_basis,
 )
 from gslb.tools.drill.run import PreCheckFailed, local_drill
 from gslb.tools.drill.stand_in import StandIn
@@ -204,15 +206,16 @@ def _progress() -> Iterator[Callable[[str], None]]:
 
 
 def _print_report(report: DrillReport) -> None:
-    console = render.console
-    title = f"{report.kind} of {escape(report.region)}"
-    console.print(f"[bold]{title}[/]: {escape(report.description)}, for {report.duration_s:.1f} s")
+    verdict = "passed" if report.ok else "failed"
+    echo(f"{click.style(verdict, fg=COLORS[verdict])}: {verdict_basis(report)}")
+    echo(f"The fault: {report.description}, for {report.duration_s:.0f} s\n")
+    for line in failure_lines(report):
+        echo(line)
+    rows = Table(("measurement", "result"))
     for name, value in measurement_rows(report):
-        console.print(f"  {name:<40} {escape(value)}")
-    for violation in report.violations:
-        console.print(f"[red]{escape(violation)}[/]")
-    if report.ok:
-        console.print("[green]passed[/]: all limits were met")
+        rows.add_row(escape(name), escape(value))
+    render.console.print(rows)
+    echo()
 
 
 def _choose_kind(given: str | None, *, live: bool) -> str:

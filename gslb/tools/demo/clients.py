@@ -20,6 +20,7 @@ from pydantic import ValidationError
 from gslb.common.json_documents import JsonObject, from_json
 from gslb.common.resolver.dns_message import MalformedMessage, data_text, edns_option, parse_message
 from gslb.errors import GslbError
+from gslb.http.tls.contexts import tls_reason
 from gslb.model.units import port_of
 
 T = TypeVar("T")
@@ -184,7 +185,12 @@ def get(
         return HttpReply(reply.status, headers, reply.read(BODY_MAX_BYTES))
     except TimeoutError as error:
         raise NoAnswer(f"{url} gives no answer: timed out after {timeout_s:g} s") from error
+    except (ssl.SSLEOFError, ssl.SSLZeroReturnError, http.client.RemoteDisconnected) as error:
+        raise NoAnswer(f"{url} gives no answer: the connection was closed") from error
+    except ssl.SSLError as error:
+        raise NoAnswer(f"{url} gives no answer: {tls_reason(error)}") from error
     except (OSError, http.client.HTTPException) as error:
-        raise NoAnswer(f"{url} gives no answer: {str(error) or type(error).__name__}") from error
+        reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
+        raise NoAnswer(f"{url} gives no answer: {reason}") from error
     finally:
         connection.close()

@@ -11,6 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
+from gslb.common.text import counted
 from gslb.model.balancing import Timeouts
 from gslb.tools.demo.server_faults import SERVER_FAULTS
 
@@ -29,6 +30,7 @@ CLIENTS = ("TTL-respecting", "TTL-ignoring", "front door")
 LAST_WRONG_MAX_S = 8.0
 SUCCESS_MIN = 0.999
 WATCH_S = 0.05  # time between two queries of a watcher
+UNEXPECTED = "after the failover, not because of a cached answer"
 FAILURES_MAX = 5  # reasons in a report
 FLAPS_MAX = 2  # changes of the answer while a region flaps
 # With these kinds, the region's balancer keeps running, so all clients must be served.
@@ -340,7 +342,7 @@ def _failure_cause(request: DrillRequest, region: str, measurements: DrillMeasur
     if last_wrong_s is None or request.at <= last_wrong_s + WATCH_S:
         return "before the failover"
     if request.resolved_to != region:
-        return "after the failover, not because of a cached answer"
+        return UNEXPECTED
     if request.client == "TTL-ignoring":
         return "unavoidable: the client ignores the TTL"
     return "unavoidable: the TTL of the cached answer hadn't expired"
@@ -474,6 +476,52 @@ def evaluate(drill: Drill) -> DrillReport:
     )
 
 
+def verdict_basis(report: DrillReport) -> str:
+    """Return what the verdict rests on: the limits that were exceeded, or else those that were met."""
+    if report.violations:
+        return "; ".join(report.violations)
+    measurements = report.measurements
+    limits = report.limits
+    facts = []
+    if limits.last_wrong_s is not None:
+        last_s = max(measurements.last_wrong_dns_s or 0, measurements.last_wrong_front_door_s or 0)
+        facts.append(
+            f"gslb stopped sending clients to {report.region} after {last_s:.1f} s "
+            f"(limit: {limits.last_wrong_s:g} s)"
+        )
+    if limits.changes is not None:
+        changes = counted(measurements.changes, "time")
+        facts.append(f"the answer changed {changes} (limit: {limits.changes})")
+    if limits.failed_answers is not None:
+        facts.append("the edge answered every query")
+    if limits.success is not None:
+        facts.append(f"at least {limits.success:.1%} of the requests succeeded")
+    if limits.failed_later is not None:
+        facts.append(
+            f"{measurements.failed_later:.1%} of the requests failed after the first "
+            f"{REACTION_S:g} s (limit: {limits.failed_later:.0%})"
+        )
+    if report.kind in SERVER_FAULTS:
+        facts.append(f"{report.region} served its clients after the fault")
+    return "; ".join(facts)
+
+
+def failure_lines(report: DrillReport) -> Iterator[str]:
+    """Explain why requests failed while the region's balancer was down."""
+    causes = report.measurements.failure_causes
+    if not causes:
+        return
+    yield f"{sum(causes.values())} of {report.measurements.requests} requests failed during the fault:"
+    yield from (f"{count:>6}  {cause}" for cause, count in causes.items())
+    if causes.keys() - {"before the failover", UNEXPECTED}:
+        yield (
+            f"A client with a cached answer keeps connecting to {report.region} until that answer "
+            "expires. No DNS server can prevent this, so these failures don't count for the "
+            "verdict. A lower `ttl` makes them end sooner."
+        )
+    yield ""
+
+
 def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
     """Format the measurements as (label, value) rows."""
     measurements = report.measurements
@@ -530,8 +578,9 @@ def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
     for client, success in measurements.success.items():
         result = _with_limit(f"{success:.2%}", "at least {:.1%}", limits.success)
         rows.append((f"success rate, {client} clients", result))
-    rows += [("failed requests", reason) for reason in measurements.failures]
-    rows += [("of these", f"{count} {why}") for why, count in measurements.failure_causes.items()]
+    # How a dead balancer fails a request is of no interest.
+    if not measurements.failure_causes or UNEXPECTED in measurements.failure_causes:
+        rows += [("failed requests", reason) for reason in measurements.failures]
     rows += [("no failover", note) for note in report.notes]
     return rows
 

@@ -13,6 +13,7 @@ from gslb.tools.drill.report import (
     DrillAnswer,
     DrillRequest,
     evaluate,
+    failure_lines,
     measure,
     measurement_rows,
 )
@@ -216,8 +217,9 @@ def test_only_failures_with_a_cached_answer_are_called_unavoidable():
         DrillRequest(5.0, "TTL-respecting", False, resolved_to="us"),
         DrillRequest(6.0, "front door", False),
     ]
-    rows = measurement_rows(evaluate(drill(requests=requests)))
-    assert [result for label, result in rows if label == "of these"] == [
+    total, *causes, _, _ = failure_lines(evaluate(drill(requests=requests)))
+    assert total == "5 of 5 requests failed during the fault:"
+    assert [" ".join(line.split()) for line in causes] == [
         "1 before the failover",
         "1 unavoidable: the TTL of the cached answer hadn't expired",
         "1 unavoidable: the client ignores the TTL",
