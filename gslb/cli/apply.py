@@ -125,13 +125,16 @@ def _run(command: Callable[[RolloutSession], str], *, as_json: bool) -> int:
 
 
 @click.command()
-@click.argument("directory", type=DIRECTORY, metavar="DIR")
+@click.argument("given", type=DIRECTORY, required=False, metavar="[DIR]")
+@config_option
 @click.option(
     "--skip-canary", is_flag=True, help="Change all nodes at once, and end any other apply."
 )
 @_cluster_options
-def apply(skip_canary: bool, as_json: bool, **options: Any) -> int:
-    """Apply the configuration in DIR to the whole cluster.
+def apply(given: Path | None, skip_canary: bool, as_json: bool, **options: Any) -> int:
+    """Apply the configuration to the whole cluster.
+
+    DIR is short for --config DIR. In the cluster's folder, you need neither.
 
     Shows the plan, and asks for confirmation. Then all nodes check the configuration, try it in
     waves, and confirm it. If a node fails or this command ends early, all return to the confirmed
@@ -143,6 +146,7 @@ def apply(skip_canary: bool, as_json: bool, **options: Any) -> int:
     they don't, or if a change of the regions reaches none of them although the cluster has a Redis.
     Exits with 2 after an error that has kept it from being sent.
     """
+    options["directory"] = given or options["directory"]
     chosen = _Options(urgency=Urgency.IMMEDIATE if skip_canary else Urgency.NORMAL, **options)
     return _run(lambda session: _apply(session, chosen), as_json=as_json)
 

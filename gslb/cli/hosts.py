@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import shlex
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -10,6 +11,7 @@ from typing import Any
 import click
 
 from gslb.cli.answers import EXIT_OK
+from gslb.cli.cluster import load_settings
 from gslb.cli.init import (
     HostOptions,
     add_hosts,
@@ -23,6 +25,8 @@ from gslb.cli.layout import echo
 from gslb.cli.options import DIRECTORY, accept_findings_option, exit_on_signals
 from gslb.cli.recovery import recover
 from gslb.cli.skipped_hosts import skipped_hosts
+from gslb.common.text import some_names
+from gslb.config.files.texts import ConfigTexts
 from gslb.config.schema.config import Config
 from gslb.errors import ConfigError, GslbError, UnknownName
 from gslb.model.findings import accept_option, unaccepted
@@ -49,6 +53,31 @@ def hosts() -> None:
     Run these commands in the folder that gslb init has written. NAME is an edge, a region with all
     its hosts, or the address of one host.
     """
+
+
+def start_advice(directory: Path, role: str, name: str) -> str:
+    """Say how to start a node on its own host, instead of in the folder of `gslb init`."""
+    folder = directory.resolve().parent
+    lines = [f"gslb: this is the operator's folder. Each {role} runs on its own host, not here."]
+    with contextlib.suppress(ConfigError):  # the next command reports it
+        config = load_settings(ConfigTexts(directory))
+        names = [*(config.edges if role == "edge" else config.balancers)]
+        if names and name not in names:
+            lines.append(f"The cluster has no {role} node {name}, but {some_names(names)}.")
+            name = names[0]
+    lines.append(f"To install and start {name} there with ssh:")
+    if folder != Path.cwd():
+        lines.append(f"  cd {shlex.quote(str(folder))}")
+    lines += [
+        f"  gslb hosts install {name}",
+        "Or export its files:",
+        f"  gslb hosts export {name} {name}-files",
+        "Then copy that directory to the host, and run there:",
+        f"  sudo gslb install {name}-files",
+        "Or, without systemd:",
+        f"  gslb {role} --name {name} --config {name}-files",
+    ]
+    return "\n".join(lines)
 
 
 @contextlib.contextmanager

@@ -13,12 +13,13 @@ import io
 import platform
 import sys
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any, Literal, NoReturn
 
 import click
 
 from gslb import __version__
-from gslb.cli.options import config_option, is_sample, state_option, together
+from gslb.cli.layout import HelpFormatter, echo, verbatim
+from gslb.cli.options import config_option, is_in_operator_folder, is_sample, state_option, together
 from gslb.cli.process import normalize_process, prepare_node_process
 from gslb.common import linux
 from gslb.common.host_errors import describe_os_error, describe_shortage
@@ -94,6 +95,12 @@ class Commands(click.Group):
         command: click.Command = getattr(module, name)
         return command
 
+    def parse_args(self, context: click.Context, args: list[str]) -> list[str]:
+        """Accept `gslb version` and `gslb help [COMMAND]` for the options of these names."""
+        if args[:1] in (["version"], ["help"]):
+            args = [*args[1:], f"--{args[0]}"]
+        return super().parse_args(context, args)
+
     def resolve_command(
         self, context: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
@@ -139,7 +146,7 @@ def cli() -> None:
 
     Edges answer DNS queries and direct HTTP clients to a healthy region. Each region balances
     requests across its servers. To try it, run `gslb demo`. To set up a cluster, run
-    `gslb init`.
+    `gslb init`. `gslb help COMMAND` describes a command, and `gslb version` prints the version.
 
     On a node's own host, commands work for root, the node's user and the group of its admin socket.
     Elsewhere, they need the file access.json that `gslb init` writes, or a token in the environment
@@ -176,9 +183,7 @@ def edge(**options: Any) -> int:
     Signals: HUP reloads the configuration, USR1 reopens the logs, USR2 restarts in place, TERM or
     QUIT drains and stops.
     """
-    from gslb.node.start import run_node  # noqa: PLC0415 - other commands don't need it
-
-    return run_node("edge", **options)
+    return _run_node("edge", **options)
 
 
 @click.command()
@@ -190,14 +195,25 @@ def region(**options: Any) -> int:
     Signals: HUP reloads the configuration, USR1 reopens the logs, USR2 restarts in place, TERM or
     QUIT drains and stops.
     """
-    from gslb.node.start import run_node  # noqa: PLC0415 - other commands don't need it
-
     if is_sample(options["directory"]):
         from gslb.cli.sample import missing_servers_note  # noqa: PLC0415 - real nodes don't need it
 
         if note := missing_servers_note(options["directory"], options["name"]):
-            click.echo(note, err=True)
-    return run_node("region", **options)
+            echo(note, err=True)
+    return _run_node("region", **options)
+
+
+def _run_node(role: Literal["edge", "region"], **options: Any) -> int:
+    """Run a node, unless it would join the cluster from the operator's own machine."""
+    if is_in_operator_folder(options["directory"]):
+        from gslb.cli.hosts import start_advice  # noqa: PLC0415 - nodes don't need it
+
+        echo(start_advice(options["directory"], role, options["name"]), err=True)
+        return 2
+
+    from gslb.node.start import run_node  # noqa: PLC0415 - other commands don't need it
+
+    return run_node(role, **options)
 
 
 @click.command()

@@ -23,7 +23,7 @@ from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.config.validate.acme import planned_certificates
 from gslb.config.validate.notes import alert_notes, notes
-from gslb.control.status.explain import ExplainError, ExplainInput
+from gslb.control.status.explain import ExplainError, ExplainInput, parse_client
 from gslb.control.status.explain import explain as explain_answer
 from gslb.errors import GeoError, GslbError
 from gslb.model import Status, World
@@ -121,6 +121,7 @@ def explain(
 
 def _explain(directory: Path, name: str, client_text: str, node: str | None) -> Explanation:
     """Get the explanation from a running edge, or else from the configuration alone."""
+    parse_client(client_text)
     urls = edge_urls(directory, node)
     try:
         return request_any(urls, "/explain", Explanation, name=name, client=client_text)

@@ -100,6 +100,16 @@ def is_sample(directory: Path) -> bool:
     return directory == OWN_DIRECTORY and os.access("gslb/__main__.py", os.F_OK)
 
 
+def is_in_operator_folder(directory: Path) -> bool:
+    """Return whether this is the configuration in the folder of `gslb init`, or in a clone of it."""
+    directory = directory.resolve()
+    has_entries = (
+        os.access(directory.parent / name, os.F_OK)
+        for name in ("deploy.pub", "schema/cluster.json")
+    )
+    return directory.name == CLUSTER_DIRECTORY.name and all(has_entries)
+
+
 def _default_directory() -> Path:
     """Return the directory for a command without ``--config``. cluster.py continues from there."""
     if _has_config(CLUSTER_DIRECTORY) or os.access("access.json", os.F_OK):

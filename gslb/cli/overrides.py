@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from pydantic import ValidationError
 
 from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
@@ -24,12 +25,20 @@ from gslb.cli.server_wait import wait_for_servers
 from gslb.cli.terminal import Output, escape
 from gslb.common.json_documents import json_fields
 from gslb.common.text import some_names
+from gslb.config.schema.plugins import validate
 from gslb.control.cluster.nodes.models import NodeStatus
 from gslb.control.cluster.sync.models import StoreEndpointStatus, StoreStatus
-from gslb.control.overrides.models import DrainCost, DrainReport, DrainStatus, OverrideList
+from gslb.control.overrides.models import (
+    DrainCost,
+    DrainReport,
+    DrainStatus,
+    OverrideList,
+    OverrideRequest,
+)
 from gslb.errors import GslbError
 from gslb.health.overrides import PERCENT_MAX, ActiveOverride, matches, weight_action
 from gslb.model import NodeId, OverrideTarget
+from gslb.model.keys import fields_of
 
 NOT_FOUND = 404
 COST_TIMEOUT_S = 3.0  # estimating the cost of a drain must not delay the override for longer
@@ -51,16 +60,32 @@ def _wait_time(context: click.Context, option: click.Parameter, text: str | None
     return wait_s
 
 
+def _request_field(_: click.Context, option: click.Parameter, text: str | None) -> str | None:
+    """Refuse a value that the nodes would refuse, before any of them is asked."""
+    try:
+        validate(fields_of(OverrideRequest)[str(option.name)].rebuild_annotation(), text)
+    except ValidationError as error:
+        reason = error.errors()[0]["msg"].removeprefix("Value error, ")
+        raise click.UsageError(f"{option.opts[0]}: {reason}") from None
+    return text
+
+
 wait_option = partial(click.option, "--wait", "wait_s", callback=_wait_time, metavar="TIME")
 override_options = together(
     node_options,
     click.option(
         "--for",
         "for",
+        callback=_request_field,
         metavar="TIME",
         help="How long the override lasts, such as 30m [default: no expiry].",
     ),
-    click.option("--reason", default="", help="The reason, which is shown with the override."),
+    click.option(
+        "--reason",
+        default="",
+        callback=_request_field,
+        help="The reason, which is shown with the override.",
+    ),
     click.option(
         "--break-glass",
         is_flag=True,
@@ -74,6 +99,7 @@ override_options = together(
 @wait_option(help="Wait until the region, node or server has no clients left, at most this long.")
 @click.option(
     "--sessions-until",
+    callback=_request_field,
     metavar="TIME",
     help=(
         "How long a region keeps its sticky sessions and WebSockets, such as 1h [default: until "
@@ -271,9 +297,9 @@ def _send(
         try:
             document = client.request_json(url, "/overrides", method="POST", body=body)
         except (client.NodeUnreachable, client.InvalidResponse) as error:
-            responses.add_failure(name, error)
+            responses.add_failure(name, error, url)
         except client.NodeRefused as error:
-            responses.add_failure(name, error)
+            responses.add_failure(name, error, url)
             if error.status != NOT_FOUND or not skip_unaware:
                 return responses, name
             unaware.append(name)

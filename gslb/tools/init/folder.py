@@ -148,7 +148,7 @@ def admin_url(host: Host, certificate: str) -> dict[str, str]:
 
 def _gitignore(names: Iterable[str]) -> str:
     header = "# Secrets. Keep a copy of them in a safe place.\n"
-    return header + "".join(f"/{name}\n" for name in names)
+    return header + "".join(f"/{name}\n" for name in names) + "*.key\n*key.pem\n"
 
 
 def new_shared_secrets() -> dict[str, str]:
