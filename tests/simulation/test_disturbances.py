@@ -42,8 +42,9 @@ def test_a_drain_during_the_failover_delay_leaves_no_writes_at_the_primary(new_c
 @pytest.mark.parametrize(
     "name",
     [
-        "database:32:manual:static=4:patience_s=30",
+        "database:32:manual:static=4",
         *long(
+            "database:32:manual:static=4:patience_s=30",
             "database:45:manual:static=4:polls:patience_s=30",
             "database:35:static=45:patience_s=30",
             "database:76:check=shallow:patience_s=120:quiet_s=130",
@@ -79,12 +80,6 @@ def test_requests_wait_for_a_restart_behind_a_proxy_that_closes_connections(new_
     assert violations(scenario, trace) == []
     # The server may have read those that were on their way.
     assert sum(request.has_failed for request in trace.requests) <= 3
-
-
-@pytest.mark.long
-@pytest.mark.xfail(strict=True, reason="load shedding takes static files for a sign of work")
-def test_static_files_do_not_hide_a_hang_from_which_users_give_up(new_cluster):
-    assert violations(*played(new_cluster, "database:32:manual:static=4")) == []
 
 
 @pytest.mark.long

@@ -438,7 +438,10 @@ class ServerMonitor(Component):
                 continue
             shedder = self._watched[key].shedder
             was_overloaded = shedder.is_overloaded
-            shedder.record_requests(sample, time.monotonic())
+            answered_at = self._pools[sample.group.pool].busy.answered_slowly_at(
+                sample.group.server
+            )
+            shedder.record_requests(sample, time.monotonic(), answered_at)
             if shedder.is_overloaded and not was_overloaded:
                 text = f"server {key} is overloaded, and gets no new requests"
                 emit(log, "overload", key, "began", text, reason=OVERLOAD_REASON)

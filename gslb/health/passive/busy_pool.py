@@ -143,7 +143,7 @@ class BusyPool:
 
     def answered_slowly_at(self, name: str) -> float:
         """Return when a check last found that a server had given more slow answers."""
-        return self._servers[name].answered_slowly_at
+        return self._servers[name].answered_slowly_at if name in self._servers else -math.inf
 
     def excuses(self, name: str) -> bool:
         """Whether a server and most of its pool are busy. server_verdict.py makes the final decision."""

@@ -11,7 +11,8 @@ server can answer 5 requests a second and gets 10, from clients that wait for 10
 
 From 20 s on, the server seems to hang, because its responses go to closed connections. Only the beginning
 differs. A server that hangs stops answering first, and its clients give up later. An overloaded server
-still answers when its clients begin to give up. Only such a server counts as *working*, and stays up.
+still gives slow answers (busy_pool.py) when its clients begin to give up. Only such a server counts as
+*working*, and stays up.
 """
 
 from __future__ import annotations
@@ -53,7 +54,6 @@ class LoadShedder:
         self._window: SampleWindow | None = None  # most servers never need one
         self._sampled_at = -math.inf
         self._scored_at = -math.inf
-        self._answered_at = -math.inf
         self._working_until = -math.inf
         self._recovering_until = -math.inf
 
@@ -75,28 +75,29 @@ class LoadShedder:
             self.is_overloaded = False
             self._working_until = -math.inf
 
-    def record_requests(self, sample: RequestSample, now: float) -> None:
-        """Count a worker's sample, in which the requests that were given up are the failures."""
+    def record_requests(self, sample: RequestSample, now: float, answered_at: float) -> None:
+        """Count a worker's sample, in which the requests that were given up are the failures.
+
+        `answered_at` is the server's `BusyPool.answered_slowly_at`.
+        """
         if not self.timeouts:
             return
         self._sampled_at = now
         if self.is_overloaded:
             return
 
-        if sample.counts.requests > sample.counts.failed:
-            self._answered_at = now
         self._window = self._window or SampleWindow()
         self._window.add(sample, now)
         if now - self._scored_at >= SCORE_INTERVAL_S:
             self._scored_at = now
-            self._decide(self._window, now)
+            self._decide(self._window, now, answered_at)
 
-    def _decide(self, window: SampleWindow, now: float) -> None:
+    def _decide(self, window: SampleWindow, now: float, answered_at: float) -> None:
         window.expire(now)
         score = window.score(now, since=now - WINDOW_S, enough=PRECISE_VOTES)
         if score.failed_networks < NETWORKS_MIN:
             return
-        if score.failed >= BACKLOG_SHARE and now - self._answered_at < ANSWER_S:
+        if score.failed >= BACKLOG_SHARE and now - answered_at < ANSWER_S:
             self._working_until = now + WINDOW_S
         if score.failed >= OVERLOADED_SHARE and self.timeouts >= TIMEOUTS_MIN:
             self.is_overloaded = True

@@ -1,5 +1,7 @@
 """When a server counts as overloaded, and when as working."""
 
+import math
+
 import pytest
 
 from gslb.health.passive.load_shedding import SILENCE_MAX_S, LoadShedder
@@ -14,6 +16,7 @@ class Timeline:
     def __init__(self):
         self.shedder = LoadShedder()
         self.now = 0
+        self.answered_at = -math.inf
 
     def play(self, seconds, *, answered=(), gave_up=(), times_out=True):
         """`answered` and `gave_up` have the network of each request in a second."""
@@ -25,8 +28,10 @@ class Timeline:
         for _ in range(int(seconds)):
             self.now += 1
             self.shedder.record_check(self.now, has_timed_out=times_out)
+            self.answered_at = self.now if answered else self.answered_at
             if answered or gave_up:
-                self.shedder.record_requests(tally.sample(RequestGroup("", "web")), self.now)
+                sample = tally.sample(RequestGroup("", "web"))
+                self.shedder.record_requests(sample, self.now, self.answered_at)
         return self
 
     @property
