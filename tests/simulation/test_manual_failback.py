@@ -231,9 +231,10 @@ def test_an_edge_remembers_who_had_the_clients_before_everything_failed(new_clus
 
 
 @pytest.mark.long
-def test_a_region_that_is_down_when_its_drain_expires_waits(new_cluster):
+@pytest.mark.parametrize("command", ["drain dublin", "override weight dublin 0"])
+def test_a_region_that_is_down_when_its_override_expires_waits(new_cluster, command):
     cluster = started(new_cluster)
-    cluster.output("drain", "dublin", "--for", "6s")
+    cluster.output(*command.split(), "--for", "6s")
     cluster.wait(SPREAD_S)
     cluster.kill("dublin")
     cluster.wait(8)

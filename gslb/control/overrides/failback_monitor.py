@@ -177,7 +177,7 @@ class FailbackMonitor(Component):
             for pair in self._lost
             if (since := self._failing_since(*pair, status, now)) is not None
         }
-        active = self._overrides.overrides.states(self._context.now_ms())
+        active = self._overrides.overrides.active(self._context.now_ms())
         targets = self._serving.observe(
             self._services,
             status,

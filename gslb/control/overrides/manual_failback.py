@@ -162,12 +162,12 @@ def without_sessions(
 
 
 def expiring_pairs(services: Iterable[Service], active: Sequence[Override]) -> set[str]:
-    """Return each `service@region` whose state is set by an override that expires."""
-    index = OverrideIndex(active)
+    """Return each `service@region` whose clients are moved by an override that expires."""
+    index = HoldIndex(active)
     pairs = set()
     for service in services if active else ():
         for region in service.regions:
-            override = index.of_service(service.name, region.name)
+            override = index.of(service.name, region.name)
             if override is not None and override.expires_ms:
                 pairs.add(service_key(service.name, region.name))
     return pairs
