@@ -71,7 +71,7 @@ def _keeps_its_clients(region: str, services: Iterable[Service], status: Status)
         service.failover_delay_s
         - status.failovers_in_s.get(service_key(service.name, region), -math.inf)
         for service in services
-        if any(one.name == region for one in service.regions)
+        if not service.home and region in service.region_names  # a region name follows its users
     )
     return max(waited_s, default=math.inf) < FAILOVER_DELAY_S
 

@@ -51,6 +51,7 @@ def test_a_region_that_starts_with_the_edge_is_not_lost():
 def test_a_failover_delay_postpones_the_page_by_at_most_its_default(delay_s, left_s, level):
     region = Region("eu", Location(0, 0), (), (), "")
     services = [Service(name, (region,), (), failover_delay_s=delay_s) for name in "ab"]
+    services.append(Service("eu.example.com", (region,), (), home="eu", users=("a", "b")))
     status = Status(regions={"eu": RegionStatus(State.DOWN)}, failovers_in_s=left_s)
     [problem] = RegionLosses().update(status, services, (), 0.0, is_starting=False)
     assert problem.level == level
