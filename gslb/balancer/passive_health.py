@@ -23,6 +23,7 @@ from gslb.health.passive.passive_checks import (
     PRECISE_VOTES,
     RECENT_S,
     RECENT_VOTES,
+    SERVED_HERE,
     RequestCounts,
     RequestGroup,
     RequestSample,
@@ -63,8 +64,6 @@ RETRIED_MIN = 5  # fewer requests that other regions serve by retries in this ti
 # A pool seems repaired if the requests of this time are good, and at least so many of the last.
 REPAIRED_S = 20.0
 REPAIRED_VOTES = 5
-
-_SERVED_HERE = (Served.HERE, Served.AS_GUEST)
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,7 +173,7 @@ class PassiveHealth:
             if sample.progress and not news:
                 continue  # only the stall detectors read it
             self.windows[sample.group].add(sample, now)
-            if sample.group.served in _SERVED_HERE:
+            if sample.group.served in SERVED_HERE:
                 load += sample.load
         self._loads.setdefault(worker, deque(maxlen=LOAD_SAMPLES)).append((now, load, duration_s))
 
@@ -186,7 +185,7 @@ class PassiveHealth:
         """Like `counts`, for what this node's own servers have delivered, to whichever clients."""
         by_key = defaultdict[ServicePool, list[RequestCounts]](list)
         for group, window in self.windows.items():
-            if group.served in _SERVED_HERE:
+            if group.served in SERVED_HERE:
                 by_key[group.key].append(window.counts(since))
         return {key: RequestCounts.sum(counts) for key, counts in by_key.items()}
 
@@ -225,7 +224,7 @@ class PassiveHealth:
         return (
             vote
             for group, window in self.windows.items()
-            if group.pool == pool and group.served in _SERVED_HERE
+            if group.pool == pool and group.served in SERVED_HERE
             for vote in window.votes_on_failures(now, since)
         )
 
@@ -264,14 +263,14 @@ class PassiveHealth:
         """Return the samples that have the `votes_of_pool`. Those of a quiet pool cover VOTES_S."""
         samples = defaultdict[str, list[RequestSample]](list)
         for group, window in self.windows.items():
-            if group.served in _SERVED_HERE:
+            if group.served in SERVED_HERE:
                 samples[group.pool] += window.samples(now, since, PRECISE_VOTES)
         return samples
 
     def samples_of_pool(self, pool: str, since: float, now: float) -> Iterator[RequestSample]:
         """Like `samples_by_pool`, for one pool."""
         for group, window in self.windows.items():
-            if group.pool == pool and group.served in _SERVED_HERE:
+            if group.pool == pool and group.served in SERVED_HERE:
                 yield from window.samples(now, since, PRECISE_VOTES)
 
     def gets_clients(self, pool: str, status: Status, weights: Mapping[str, Factor]) -> bool:

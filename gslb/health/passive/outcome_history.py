@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from gslb.health.passive.passive_checks import (
+    SERVED_HERE,
     PathHistory,
     PathRecord,
     RequestSample,
@@ -52,7 +53,7 @@ class OutcomeHistory:
 
     def add(self, sample: RequestSample, now: float) -> None:
         served = sample.group.served
-        if served in {Served.HERE, Served.AS_GUEST}:
+        if served in SERVED_HERE:
             self.stalls.add(sample)
             self.small_stalls.add(sample)
         if served in {Served.HERE, Served.MOVED}:

@@ -78,6 +78,9 @@ class Served(Enum):
     NOT_YET = auto()  # the requests that are parked right now; only for the status
 
 
+SERVED_HERE = (Served.HERE, Served.AS_GUEST)  # by the servers of this region, for any client
+
+
 class RequestGroup(NamedTuple):
     """The requests that are counted together.
 
