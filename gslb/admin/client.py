@@ -26,6 +26,7 @@ from gslb.admin.operators import PRIVILEGED_READS, V1, full_path
 from gslb.admin.responses import NodeVersion
 from gslb.balancer.own_address import is_loopback
 from gslb.common import logs
+from gslb.common.host_errors import describe_os_error
 from gslb.common.json_documents import JsonObject, from_json
 from gslb.common.outbound import tls_context
 from gslb.errors import GslbError
@@ -217,10 +218,8 @@ def _request(
             document = _parse_json(_read_body(reply), node + path)
     except (OSError, HTTPException) as error:
         is_refused = isinstance(error, ConnectionRefusedError)
-        # The message may quote the status line, which the peer controls.
-        reason = logs.escape_control(str(error))
-        if isinstance(error, OSError) and error.errno:
-            reason = reason.removeprefix(f"[Errno {error.errno}] ")
+        reason = describe_os_error(error) if isinstance(error, OSError) else str(error)
+        reason = logs.escape_control(reason)  # it may quote a status line, which the peer controls
         if isinstance(error, TimeoutError):
             reason = f"timed out after {limit}"
         raise NodeUnreachable(
