@@ -155,7 +155,7 @@ def _print_records(expected: Delegation, *, cname: bool, as_json: bool) -> None:
                 err=True,
             )
         return
-    _print_comment(_heading(expected, parent))
+    _print_heading(expected, parent)
     verbatim(zone_file(records))
     if aliases:
         echo()
@@ -168,28 +168,24 @@ def _print_records(expected: Delegation, *, cname: bool, as_json: bool) -> None:
 
 
 def _print_comment(text: str) -> None:
-    """Print lines as comments of a zone file."""
-    for line in text.splitlines():
-        verbatim("\n".join(wrap(line.removeprefix("; "), columns(), "; ", "; ")))
+    """Print a paragraph as a comment of a zone file."""
+    verbatim("\n".join(wrap(text, columns(), "; ", "; ")))
 
 
-def _heading(expected: Delegation, parent: str) -> str:
-    lines = [
-        f"; Add these records to the zone {parent}. They delegate {expected.zone} to the edges."
-    ]
-    if not parent:
-        lines = [
-            (
-                f"; {expected.zone} is a registered domain: enter these name servers at your "
-                "registrar, with their addresses (glue records, also called host records)."
-            ),
-        ]
-    outside = [host for host, addresses in expected.nameservers.items() if not addresses]
-    if outside:
-        lines.append(
-            f"; {', '.join(outside)}: the addresses belong to another zone, and must exist there."
+def _print_heading(expected: Delegation, parent: str) -> None:
+    if parent:
+        _print_comment(
+            f"Add these records to the zone {parent}. They delegate {expected.zone} to the edges."
         )
-    return "\n".join(lines)
+    else:
+        _print_comment(
+            f"{expected.zone} is a registered domain: enter these name servers at your "
+            "registrar, with their addresses (glue records, also called host records)."
+        )
+    if outside := [host for host, addresses in expected.nameservers.items() if not addresses]:
+        _print_comment(
+            f"{', '.join(outside)}: the addresses belong to another zone, and must exist there."
+        )
 
 
 # Verification
