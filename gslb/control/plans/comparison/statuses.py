@@ -47,11 +47,13 @@ def after_override(
         action: Its action.
         by_health: Returns the state of a region by its health checks, for the action "auto".
     """
+    weight = None
+    if action.startswith(WEIGHT):
+        percent = action.removeprefix(WEIGHT)
+        weight = 1.0 if percent == "auto" else min(1.0, float(percent) / 100)
 
     def overridden(current: RegionStatus, region: str) -> RegionStatus:
-        if action.startswith(WEIGHT):
-            percent = action.removeprefix(WEIGHT)
-            weight = 1.0 if percent == "auto" else min(1.0, float(percent) / 100)
+        if weight is not None:
             return replace(
                 current, traffic_weight=replace(current.traffic_weight, weight=Factor(weight))
             )
@@ -72,7 +74,7 @@ def after_override(
             if base is not None:
                 services[pair] = overridden(base, region)
     held = status.held
-    if action in {"auto", "up"}:
+    if action in {"auto", "up"} or weight:
         held = {
             service: tuple(
                 name

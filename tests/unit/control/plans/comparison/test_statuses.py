@@ -35,6 +35,13 @@ def test_a_weight_changes_the_share():
     assert overridden("eu-west", "weight:auto").regions["eu-west"].traffic_weight.total == 1.0
 
 
+@pytest.mark.parametrize(("action", "held"), [("weight:auto", ()), ("weight:0", ("eu-west",))])
+def test_a_weight_above_zero_ends_a_hold(action, held):
+    status = replace(STATUS, held={"www": ("eu-west",)})
+    after = after_override(status, PAIRS, OverrideTarget("eu-west"), action, lambda _: State.UP)
+    assert after.held == {"www": held}
+
+
 def test_an_override_for_a_service_leaves_the_region_to_the_others():
     after = overridden("www@eu-west", "drain")
     assert after.regions == STATUS.regions
