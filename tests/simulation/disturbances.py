@@ -116,6 +116,7 @@ TIMES = {
 }
 HARMLESS_IF_MANUAL_S = FAILOVER_DELAY_S - 5
 DEATHS = Fault.RESTART, Fault.CRASH, Fault.UPLINK
+RESPONDING = Fault.BAD_GATEWAY, Fault.ERRORS
 OF_NODES = Fault.FREEZE, Fault.CRASH, Fault.UPLINK
 
 
@@ -520,6 +521,12 @@ UNDETECTED = {
         "short_faults_page_nobody",
         lambda one: one.fault is Fault.UPLINK and one.for_s > 10,
         "uplink:20:manual",
+    ),
+    # The edges that run it don't know the pool's `restart_timeout`: see production.md.
+    "A service's check doesn't wait for a restart that shows as an error response": Limit(
+        "short_faults_move_nobody",
+        lambda one: one.service_check and not one.manual and one.fault in RESPONDING,
+        "502:3:service_check",
     ),
 }
 

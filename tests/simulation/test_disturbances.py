@@ -82,12 +82,6 @@ def test_requests_wait_for_a_restart_behind_a_proxy_that_closes_connections(new_
     assert sum(request.has_failed for request in trace.requests) <= 3
 
 
-@pytest.mark.long
-@pytest.mark.xfail(strict=True, reason="a service's check that gets 502 has no `restart_timeout`")
-def test_a_service_check_waits_for_a_restart_behind_a_local_proxy(new_cluster):
-    assert violations(*played(new_cluster, "502:3:service_check")) == []
-
-
 def test_no_known_limit_concerns_writes():
     excused = {limit.invariant for limit in UNDETECTED.values()}
     assert not excused & {invariant.__name__ for invariant in ABOUT_WRITES}
