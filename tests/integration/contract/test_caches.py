@@ -69,6 +69,7 @@ CONFIGURED = {
     "gslb.http.chunked._one_small_chunk",
     "gslb.control.certificates.acme.models.digest_of",
     "gslb.config.files.bundle.manifest_of",
+    "gslb.config.schema.short_forms._value_types",
     "gslb.edge.dns.master_file._classify_token",
 }
 

@@ -12,6 +12,7 @@ import tempfile
 from dataclasses import dataclass, field, replace
 from itertools import zip_longest
 from random import Random
+from unittest.mock import patch
 
 import uvloop
 
@@ -92,6 +93,7 @@ class Conversation:
     def run(self) -> None:
         self._draw_requests()
         with (
+            patch("gslb.balancer.proxy.servers.connector.RELAY_CLOSE_S", 0.0),  # it needs a timer
             tempfile.TemporaryDirectory() as folder,
             socket.create_server(f"{folder}/server", family=socket.AF_UNIX) as listener,
             asyncio.Runner(loop_factory=LoopWithoutTimers) as runner,

@@ -140,7 +140,7 @@ def test_pools_that_ask_the_same_have_equal_targets_so_that_one_check_serves_bot
     [("all", 1, {}), ("all", 0, {"web/web-1": State.DOWN}), ("fail", 1, {"web/web-1": State.DOWN})],
 )
 def test_timeouts_of_a_server_that_answers_count_only_in_a_strict_pool(panic, answers, states):
-    stats = (ServerStats(answers=count * answers) for count in range(9))
+    stats = (ServerStats(answers=n * answers, slow_answers=n * answers) for n in range(9))
     monitor = ServerMonitor(Publisher(), stats_of=lambda _: next(stats))
     monitor.configure(plan(HEALTH, panic=panic))
     result(monitor, True, -1.0)
