@@ -212,7 +212,7 @@ class RequestMeter:
         if request.pool is not pool or request.server is None or request.has_unsent_body:
             return
         waited_s = self._clock() - max(request.tried_at, request.completed_at)
-        if waited_s >= pool.slow_answer_s and not exchange.wants_event_stream:
+        if waited_s >= pool.slow_answer_s:
             pool.answered_slowly(request.server.id)
             self._tally_of(exchange).add_slow_answer(network_of(exchange.address), exchange.target)
 
