@@ -79,7 +79,7 @@ class TcpArrivals(NamedTuple):
     """What the kernel has received on a connection, whether or not it was read."""
 
     data_age_s: float  # how long ago the last data arrived
-    segment_age_s: float  # the same for any segment, such as a FIN; 0 after a reset
+    segment_age_s: float | None  # the same for any segment, such as a FIN; a reset has no time
     size_bytes: int  # of all data so far; a FIN counts as one byte
 
 
@@ -90,7 +90,7 @@ def arrivals(transport: asyncio.Transport) -> TcpArrivals | None:
             info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
             state, data_ms, segment_ms, size_bytes = _TCP_INFO.unpack(info)
             if state:
-                segment_age_s = 0.0 if state == _TCP_CLOSE else segment_ms / 1000
+                segment_age_s = None if state == _TCP_CLOSE else segment_ms / 1000
                 return TcpArrivals(data_ms / 1000, segment_age_s, size_bytes)
     return None
 

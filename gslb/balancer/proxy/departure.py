@@ -66,16 +66,19 @@ class Departure:
         if self.closed_at <= now:
             return
         seen = arrivals(socket.transport) or TcpArrivals(now - read_at, 0.0, 0)
-        self.closed_at = now - seen.segment_age_s
         sent_at = now - seen.data_age_s
-        if (
-            not socket.paused
-        ):  # so we have read all of the request, and later data is a close_notify
-            sent_at = min(sent_at, read_at)
-        elif pipelines:  # its last segment may just acknowledge a response
-            sent_at = self.closed_at
+        if seen.segment_age_s is None:  # a reset: only a wait that we have seen counts
+            self.closed_at = sent_at
+            waited_s = 0.0 if socket.paused else now - read_at
+        else:
+            self.closed_at = now - seen.segment_age_s
+            if not socket.paused:  # all of the request is read, so later data is a close_notify
+                sent_at = min(sent_at, read_at)
+            elif pipelines:  # its last segment may just acknowledge a response
+                sent_at = self.closed_at
+            waited_s = self.closed_at - sent_at
 
         has_tls = socket.transport.get_extra_info("ssl_object") is not None
         close_bytes = _TLS_CLOSE_BYTES if has_tls else 1
         was_seen_waiting = seen.size_bytes <= self._waited_after_bytes + close_bytes
-        self.has_given_up = was_seen_waiting or self.closed_at - sent_at >= WAITED_S
+        self.has_given_up = was_seen_waiting or waited_s >= WAITED_S

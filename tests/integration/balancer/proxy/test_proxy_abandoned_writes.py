@@ -296,6 +296,19 @@ async def test_a_worker_that_stands_still_judges_by_the_kernel(wait_s, orders, s
     assert server.bodies.count(BODY) == orders
 
 
+async def test_a_reset_that_a_busy_worker_finds_late_is_no_sign_of_waiting(start, backend):
+    """A client that never reads its responses resets the connection when it closes."""
+    server = await backend()
+    running = await start(plan_of(pool_of([server])))
+    client = Client(running.port, "reset")
+    client.send(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+    assert await asyncio.get_running_loop().sock_recv(client.sock, 4096) == OK
+    client.close(HEAD + BODY)
+    time.sleep(PATIENCE_S)  # this is what stops the worker
+    await until(lambda: not running.proxy.connections)
+    await until(lambda: BODY in server.bodies)
+
+
 @pytest.mark.parametrize("how", ["fin", "tls close_notify fin"])
 async def test_a_pipelined_write_is_not_sent_after_its_client_has_given_up(how, block, connect):
     way = await block("connecting")
