@@ -173,6 +173,16 @@ def test_no_request_reaches_the_servers_of_a_region_that_waits(new_cluster, of_s
     assert b"failback_pending" in cluster.get("dublin").body
 
 
+def test_a_standby_with_the_weight_0_still_takes_over(new_cluster):
+    cluster = started(new_cluster)
+    cluster.output("override", "weight", "virginia", "0%")
+    cluster.wait(SPREAD_S)
+    cluster.kill("dublin")
+    cluster.until(lambda: dns_regions(cluster) == STANDBY, FAILOVER_S)
+    cluster.wait(SPREAD_S)
+    assert request(cluster, "virginia", "POST").status == 200
+
+
 def test_the_sessions_of_the_standby_return_with_the_failback(new_cluster):
     cluster = prepare(new_cluster)
     for region in cluster.topology.regions:

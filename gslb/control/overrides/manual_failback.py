@@ -100,7 +100,10 @@ def held_regions(
         stamps = {}
         for region in service.regions:
             override = index.of(service.name, region.name)
-            if override is not None and service.has_manual_failback_in(region.name):
+            if override is None or not service.has_manual_failback_in(region.name):
+                continue
+            # A standby with the weight 0 is still the last resort.
+            if override.weight is None or region.name in usual_regions(service, held=()):
                 stamps[region.name] = override.hold_stamp or override.stamp
         if stamps:
             held[service.name] = tuple(sorted(stamps, key=stamps.__getitem__))
