@@ -153,12 +153,14 @@ def request_any(urls: Iterable[AdminUrl], path: str, response_type: type[T], **o
         NodeUnreachable: If none does.
     """
     errors = []
+    remedy = f"run the command at an edge or beside {ACCESS_FILE}, or use --node"
     for url in urls:
         try:
             return client.request(url, path, response_type, **options)
         except client.NodeUnreachable as error:
             errors.append(str(error))
-    remedy = f"run the command at an edge or beside {ACCESS_FILE}, or use --node"
+            if not is_local(url):
+                remedy = "if the hosts are new, run `gslb hosts install` first"
     raise client.NodeUnreachable("; ".join([*errors, remedy]))
 
 

@@ -19,6 +19,7 @@ from gslb.config.schema.config import Config
 from gslb.config.validate.notes import alert_notes, notes
 from gslb.errors import GslbError
 from gslb.model import Record, Spillover
+from gslb.model.regions import is_private
 from gslb.tools.delegation.parent_records import delegation_records, parent_zone, zone_file
 from gslb.tools.init import folder, redis_files
 from gslb.tools.init.host_folders import CONFIG, HOSTS, SECRETS
@@ -329,7 +330,7 @@ def _ask_for_limit() -> int | None:
 def _ask_for_spillover(default: Spillover) -> Spillover:
     _explain(
         "\nA region can pass its health checks, and still fail requests or be slow. Moving its users "
-        "helps\nonly if the other regions know their logins, and can write their data. They can be moved:"
+        "helps only if the other regions know their logins, and can write their data. They can be moved:"
     )
     for value, meaning in SPILLOVER_MEANINGS.items():
         _explain(f"  {value:6}  {meaning}")
@@ -455,6 +456,11 @@ def _layout_notes(layout: ClusterLayout) -> Iterator[str]:
     domain = layout.domain
     if len(layout.edges) == 1:
         yield f"there is only one edge: while it is down, {domain} can't be resolved"
+    if private := [one for edge in layout.edges.values() for one in edge if is_private(one)]:
+        yield (
+            f"resolvers on the Internet can't reach an edge at {', '.join(private)}. Behind NAT, "
+            "give its public address; for an internal name, see docs/howto/company-network.md"
+        )
     yield from redis_notes(layout.hosts)
     if not parent_zone(domain):
         yield (

@@ -175,6 +175,11 @@ def test_nothing_is_written_without_consent(here, consent):
     assert (result.exit_code != 0, list(here.iterdir())) == (True, [])
 
 
+def test_a_private_address_of_an_edge_gets_a_note(here):
+    result = gslb(f"init --domain app.example.com --edge 192.0.2.53 --edge 10.1.0.53 {NEW_YORK}")
+    assert "can't reach an edge at 10.1.0.53. " in result.output
+
+
 def test_existing_balancers_need_no_consent_and_a_registered_domain_gets_www(here):
     result = gslb(f"init --domain example.com --edge 192.0.2.53 {NEW_YORK}")
     assert "at your registrar" in result.output
