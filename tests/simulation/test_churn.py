@@ -69,6 +69,7 @@ HISTORIES = {
     "Outbox.values": len(DECLARED_FIELDS),  # the node's own shared values, encoded
     # Copies of what is measured elsewhere. Here, the counter of one failed check would look like growth.
     "Publisher._for_supervisor": 10,
+    "the value stays": 20,  # a row for each pool that is failing right now, with optional fields
     # Age never discards these, because a node that was off could bring back something older.
     "Overrides.entries": TOMBSTONES_MAX,
     "OverrideControl._report_cache": 2,  # two copies of those entries
