@@ -31,8 +31,8 @@ UNREAD_BYTES_MAX = 262_144
 # How long a closing connection waits for the peer to close, once all data is delivered.
 SHUTDOWN_S = 2.0
 UNREAD_S = 60.0  # how long it waits for a peer that reads none of its last data
-# Of `struct tcp_info`: the state, last_data_recv, last_ack_recv and bytes_received.
-_TCP_INFO = struct.Struct("=B51xII68xQ")
+# Of `struct tcp_info`: the state, last_data_sent, last_data_recv, last_ack_recv and bytes_received.
+_TCP_INFO = struct.Struct("=B43xI4xII68xQ")
 _TCP_CLOSE = 7
 
 log = logging.getLogger("gslb.limits")
@@ -79,7 +79,7 @@ class TcpArrivals(NamedTuple):
     """What the kernel has received on a connection, whether or not it was read."""
 
     data_age_s: float  # how long ago the last data arrived
-    segment_age_s: float | None  # the same for any segment, such as a FIN; a reset has no time
+    segment_age_s: float | None  # the same for its last segment, such as a FIN, if that is known
     size_bytes: int  # of all data so far; a FIN counts as one byte
 
 
@@ -88,9 +88,11 @@ def arrivals(transport: asyncio.Transport) -> TcpArrivals | None:
     if sys.platform == "linux" and (sock := open_socket(transport)) is not None:
         with contextlib.suppress(OSError, struct.error):
             info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-            state, data_ms, segment_ms, size_bytes = _TCP_INFO.unpack(info)
+            state, sent_ms, data_ms, segment_ms, size_bytes = _TCP_INFO.unpack(info)
             if state:
-                segment_age_s = None if state == _TCP_CLOSE else segment_ms / 1000
+                # A reset has no time, and the acknowledgement of later data of ours hides the FIN's.
+                is_unknown = state == _TCP_CLOSE or segment_ms <= sent_ms < data_ms
+                segment_age_s = None if is_unknown else segment_ms / 1000
                 return TcpArrivals(data_ms / 1000, segment_age_s, size_bytes)
     return None
 

@@ -211,7 +211,7 @@ class Connection(ClientSide):
     def _start_deferred(self) -> None:
         """Start a request that `_defer` has queued, or refuse it if it has waited too long."""
         # The connection may have closed while the request was in the queue.
-        if self.phase != DEFERRED or self.transport.is_closing():
+        if self.phase != DEFERRED or (self.transport.is_closing() and not self._defers_write()):
             return
 
         runtime = self.runtime
@@ -227,6 +227,12 @@ class Connection(ClientSide):
                 self._shed("overloaded", data)
             else:
                 self._read_head(data)
+        if isinstance(self.transport, DiscardingTransport):
+            self.transport.close()  # so that `connection_lost` decides as for any request
+
+    def _defers_write(self) -> bool:
+        is_write = self._buffer.partition(b" ")[0] not in SAFE_METHODS
+        return is_write and not self.socket.is_stream and self._allows_write()
 
     def queue_transfer(self) -> None:
         """Let other work run before more of the current bodies, or of the tunnel, is read."""
@@ -547,6 +553,11 @@ class Connection(ClientSide):
         is_allowed = self._departure.allows_write(self.runtime.clock())
         return self._is_in_transit() or (is_allowed and self._is_complete_write())
 
+    def _discard_output(self) -> None:
+        self.transport = DiscardingTransport(self.transport)
+        self.socket = ClientSocket(self.transport, self)
+        self.writer.use_transport(self.transport)
+
     def connection_lost(self, exc: Exception | None) -> None:
         """Cancel the current request, and break the reference cycles.
 
@@ -556,10 +567,13 @@ class Connection(ClientSide):
         if self.phase == BUSY and not self.socket.is_stream:
             self._note_close()
             if self._is_delivering() and not self._is_unwanted():
-                self.transport = DiscardingTransport(self.transport)
-                self.socket = ClientSocket(self.transport, self)
-                self.writer.use_transport(self.transport)
+                self._discard_output()
                 self._end_soon()
+                return
+        elif self.phase == DEFERRED and not isinstance(self.transport, DiscardingTransport):
+            self._note_close()
+            if self._defers_write():  # it keeps its place in the queue
+                self._discard_output()
                 return
 
         super().connection_lost(exc)

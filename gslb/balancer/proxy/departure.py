@@ -67,7 +67,7 @@ class Departure:
             return
         seen = arrivals(socket.transport) or TcpArrivals(now - read_at, 0.0, 0)
         sent_at = now - seen.data_age_s
-        if seen.segment_age_s is None:  # a reset: only a wait that we have seen counts
+        if seen.segment_age_s is None:  # as after a reset: only a wait that we have seen counts
             self.closed_at = sent_at
             waited_s = 0.0 if socket.paused else now - read_at
         else:

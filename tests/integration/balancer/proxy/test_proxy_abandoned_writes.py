@@ -218,7 +218,7 @@ async def test_the_write_of_a_client_that_gives_up_is_not_sent(name, how, block,
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("how", ["fin", "tls close_notify", "tls close_notify fin"])
+@pytest.mark.parametrize("how", CLOSES)
 @pytest.mark.parametrize("name", WAYS)
 async def test_the_write_of_a_client_that_does_not_wait_is_delivered(name, how, block, connect):
     way = await block(name)
@@ -307,6 +307,22 @@ async def test_a_reset_that_a_busy_worker_finds_late_is_no_sign_of_waiting(start
     time.sleep(PATIENCE_S)  # this is what stops the worker
     await until(lambda: not running.proxy.connections)
     await until(lambda: BODY in server.bodies)
+
+
+async def test_an_acknowledgement_after_the_fin_is_no_sign_of_waiting(start, backend):
+    """A late worker sends something, such as TLS's session tickets, before it reads the FIN."""
+    server = await backend()
+    running = await start(plan_of(pool_of([server])))
+    client = Client(running.port, "half")
+    await until(lambda: running.proxy.connections)
+    [connection] = running.proxy.connections
+    with client.sock:
+        client.sock.sendall(HEAD + BODY, socket.MSG_MORE)
+        client.sock.shutdown(socket.SHUT_WR)
+        time.sleep(PATIENCE_S)  # this is what stops the worker
+        connection.transport.write(b"ticket")
+        time.sleep(PATIENCE_S)  # for a delayed acknowledgement
+        await until(lambda: BODY in server.bodies)
 
 
 @pytest.mark.parametrize("how", ["fin", "tls close_notify fin"])
