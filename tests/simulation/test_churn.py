@@ -21,6 +21,7 @@ from gslb.balancer.limits.table import PLACES_MAX
 from gslb.balancer.sessions import stickiness
 from gslb.common import telemetry
 from gslb.common.events import EVENTS_MAX
+from gslb.common.logs import THROTTLED_KEYS_MAX
 from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.control.balancing.servers import replication
@@ -66,6 +67,7 @@ HISTORIES = {
     "the table events": database.EVENTS_MAX,
     "the table traffic": database.MOMENTS_MAX,
     "the table server_metrics": SIZE_MAX_BYTES,
+    "LogThrottle._logged_at": THROTTLED_KEYS_MAX,
     "Outbox.values": len(DECLARED_FIELDS),  # the node's own shared values, encoded
     # Copies of what is measured elsewhere. Here, the counter of one failed check would look like growth.
     "Publisher._for_supervisor": 10,
@@ -102,6 +104,7 @@ HISTORIES = {
     "Admission._plan": 1,
     "ServerPreCheck.baseline": 1,
     "ClientWatch._baseline": 1,
+    "ClientMap._snapshot": 1,  # it compares with the Status of an hour ago
 }
 
 
