@@ -21,11 +21,12 @@ NAME_COLUMNS_MAX = 22  # of the first column, in a table that is too wide
 FIGURE_COLUMNS_MAX = 12  # a wider column has names or sentences
 
 _HYPHEN = "\N{NON-BREAKING HYPHEN}"
-_WORDS = re.compile(r"( *)([^ ]+)")
-_WORDS_AND_CODE = re.compile(r"( *)((?:`[^`]{1,60}`|--accept |[^ ])+)")
-_ARGUMENTS = re.compile(r"""( *)(#.*|(?:'[^']*'|"[^"]*"|\$\([^)]*\)|[^ ])+)""")
+# Each also matches the spaces at the end of a text, which would otherwise take quadratic time.
+_WORDS = re.compile(r"( *)([^ ]*)")
+_WORDS_AND_CODE = re.compile(r"( *)((?:`[^`]{1,60}`|--accept |[^ ])*+)")
+_ARGUMENTS = re.compile(r"""( *)(#.*|(?:'[^']*'|"[^"]*"|\$\([^()]*\)|[^ ])*+)""")
 # A command is an indented line, or follows our own "run:", and not one that we quote.
-_COMMAND = re.compile(r'( +|[^"]* run: )((?:gslb|ssh|sudo|cd|dig|curl) .*)')
+_COMMAND = re.compile(r'( +|[^"]* run: )((?:gslb|ssh|sudo|cd|dig|curl) .*)', re.DOTALL)
 _LABEL = re.compile(r"\d+\. |.{0,42}  (?! )")
 
 
@@ -68,6 +69,8 @@ def wrap(
     """Break a text into lines, the first of which begins with ``first``, the rest with ``others``."""
     lines: list[str] = []
     for space, word in words.findall(text):
+        if not word:
+            continue
         if not lines:
             lines.append(first + space + word)
         elif _length(lines[-1] + space + word) <= width:
