@@ -23,7 +23,7 @@ FIGURE_COLUMNS_MAX = 12  # a wider column has names or sentences
 _HYPHEN = "\N{NON-BREAKING HYPHEN}"
 # Each also matches the spaces at the end of a text, which would otherwise take quadratic time.
 _WORDS = re.compile(r"( *)([^ ]*)")
-_WORDS_AND_CODE = re.compile(r"( *)((?:`[^`]{1,60}`|--accept |[^ ])*+)")
+_WORDS_AND_CODE = re.compile(r"( *)((?:`[^`]{1,60}`|--accept |--without |[^ ])*+)")
 _ARGUMENTS = re.compile(r"""( *)(#.*|(?:'[^']*'|"[^"]*"|\$\([^()]*\)|[^ ])*+)""")
 # A command is an indented line, or follows our own "run:", and not one that we quote.
 _COMMAND = re.compile(r'( +|[^"]* run: )((?:gslb|ssh|sudo|cd|dig|curl) .*)', re.DOTALL)
