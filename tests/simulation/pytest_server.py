@@ -33,13 +33,14 @@ class Fixtures:
     """The pytest plug-in of a simulated test."""
 
     @pytest.fixture
-    def new_cluster(self, tmp_path):
+    def new_cluster(self, tmp_path, monkeypatch):
         """A function that takes the fields of a Topology, and returns a Cluster. Call it once.
 
         The test fails if a node has crashed or has logged a traceback.
         """
         from tests.simulation.cluster import Cluster  # only after `load_simulator`
 
+        monkeypatch.setenv("COLUMNS", "10000")  # as `wide_terminal` does for the other tests
         clusters = []
 
         def new_cluster(seed=1, **size):
