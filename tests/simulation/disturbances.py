@@ -522,6 +522,12 @@ UNDETECTED = {
         lambda one: one.fault is Fault.UPLINK and one.for_s > 10,
         "uplink:20:manual",
     ),
+    # The region stays up, so `error_rate` is the only page that a lasting fault would get.
+    "Errors that the checks don't see page after 10 s, also with a manual failback": Limit(
+        "short_faults_page_nobody",
+        lambda one: one.manual and one.for_s > 10 and one.check not in TIMES[one.fault].seen_by,
+        "502:18:manual:check=tcp",
+    ),
     # The edges that run it don't know the pool's `restart_timeout`: see production.md.
     "A service's check doesn't wait for a restart that shows as an error response": Limit(
         "short_faults_move_nobody",
