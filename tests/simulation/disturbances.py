@@ -116,7 +116,7 @@ TIMES = {
 }
 HARMLESS_IF_MANUAL_S = FAILOVER_DELAY_S - 5
 DEATHS = Fault.RESTART, Fault.CRASH, Fault.UPLINK
-RESPONDING = Fault.BAD_GATEWAY, Fault.ERRORS
+RESPONDING = Fault.BAD_GATEWAY, Fault.ERRORS, Fault.LATE_ERRORS
 OF_NODES = Fault.FREEZE, Fault.CRASH, Fault.UPLINK
 
 
@@ -527,6 +527,17 @@ UNDETECTED = {
         "short_faults_page_nobody",
         lambda one: one.manual and one.for_s > 10 and one.check not in TIMES[one.fault].seen_by,
         "502:18:manual:check=tcp",
+    ),
+    "A node that crashes early in a hang that the checks don't see may not find it again": Limit(
+        "an_outage_pages",
+        lambda one: (
+            one.event is Event.RESTART
+            and one.check not in TIMES[one.fault].seen_by
+            and one.fault in {Fault.HANG, Fault.DATABASE}
+            and one.event_s <= 20
+        ),
+        "database:110:event=restart:event_s=20:spillover=off:check=tcp:sticky:patience_s=120"
+        ":own_hosts:one_redis:seed=187",
     ),
     # The edges that run it don't know the pool's `restart_timeout`: see production.md.
     "A service's check doesn't wait for a restart that shows as an error response": Limit(
