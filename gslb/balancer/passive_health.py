@@ -240,12 +240,11 @@ class PassiveHealth:
             history = self.histories.get(sample.group.key)
             return history is not None and not history.paths.has_never_worked(path)
 
-        samples = self.samples_by_pool(now - SLOW_GRACE_S, now) if pools else {}
-        return {
-            pool
-            for pool in pools
-            if pages_hang(samples.get(pool, ()), was_quick, self.min_networks_of(pool))
-        }
+        def hangs(pool: str) -> bool:
+            samples = [*self.samples_of_pool(pool, now - SLOW_GRACE_S, now)]
+            return pages_hang(samples, was_quick, self.min_networks_of(pool))
+
+        return set(filter(hangs, pools))
 
     def usually_bad_paths(self, pool: str) -> set[bytes]:
         """Return the paths of a pool that are always slow, such as long polls, or always fail."""
