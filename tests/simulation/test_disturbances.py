@@ -82,6 +82,12 @@ def test_requests_wait_for_a_restart_behind_a_proxy_that_closes_connections(new_
     assert sum(request.has_failed for request in trace.requests) <= 3
 
 
+@pytest.mark.long
+@pytest.mark.xfail(strict=True, reason="users move after 5 s, but the page takes 80 s, not 75 s")
+def test_a_dead_application_behind_a_proxy_that_passes_tcp_checks_pages_in_time(new_cluster):
+    assert violations(*played(new_cluster, "27")) == []
+
+
 def test_no_known_limit_concerns_writes():
     excused = {limit.invariant for limit in UNDETECTED.values()}
     assert not excused & {invariant.__name__ for invariant in ABOUT_WRITES}
