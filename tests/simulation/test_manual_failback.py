@@ -562,14 +562,39 @@ def test_an_edge_that_was_cut_off_alone_does_not_make_the_cluster_wait(
     assert waiting(cluster) == waiting(cluster, "edge-2") == []
 
 
-def test_at_the_first_installation_the_standby_may_be_first(new_cluster):
+def test_at_the_first_start_the_primary_may_come_up_a_little_later(new_cluster):
+    cluster = prepare(new_cluster, delay="25s")
+    cluster.start(*(name for name in cluster.programs if name != "dublin-a"))
+    cluster.until(lambda: dns_regions(cluster), within_s=10)
+    stays(cluster, PRIMARY, for_s=12)
+    cluster.start("dublin")
+    stays(cluster, PRIMARY, for_s=12)
+    assert waiting(cluster) == []
+
+
+def test_an_edge_that_joins_before_any_region_is_up_waits_for_the_primary_too(new_cluster):
+    cluster = prepare(new_cluster)
+    cluster.start("edge-1", "redis", "redis-2")
+    cluster.wait(2 * RETURN_TOGETHER_S)
+    cluster.start("edge-2")
+    cluster.until(lambda: dns_regions(cluster), within_s=10)
+    stays(cluster, PRIMARY, for_s=12)
+    cluster.start("virginia-web-1", "virginia")
+    stays(cluster, PRIMARY, for_s=5)
+    cluster.start()
+    stays(cluster, PRIMARY, for_s=12)
+    assert waiting(cluster) == []
+
+
+def test_a_primary_that_starts_after_the_standby_has_had_the_clients_is_held(new_cluster):
     cluster = prepare(new_cluster)
     cluster.start(*(name for name in cluster.programs if name != "dublin-a"))
-    cluster.until(lambda: dns_regions(cluster) == STANDBY, within_s=10)
-    cluster.wait(12)
+    cluster.until(lambda: dns_regions(cluster) == STANDBY, within_s=2 * RETURN_TOGETHER_S)
     cluster.start("dublin")
-    cluster.until(lambda: dns_regions(cluster) == PRIMARY, within_s=10)
-    assert waiting(cluster) == []
+    stays(cluster, STANDBY, for_s=RETURN_S + 3)
+    assert waiting(cluster) == ["dublin"]
+    cluster.output("undrain", "dublin")
+    cluster.until(lambda: dns_regions(cluster) == PRIMARY, 2 * SPREAD_S)
 
 
 @pytest.mark.long

@@ -105,6 +105,7 @@ class FailbackMonitor(Component):
         self._serving.restore(from_json(SavedServing, document).regions, time.monotonic())
 
     def configure(self, plan: Plan) -> None:
+        followed = {service.name for service in self._services}
         self._services = [
             service
             for service in plan.services.values()
@@ -113,6 +114,8 @@ class FailbackMonitor(Component):
         for service in self._services:
             if service.name in self._automatic:
                 self._serving.adopt(service)
+            elif service.name not in followed:
+                self._serving.begin(service)
         self._automatic = plan.services.keys() - {service.name for service in self._services}
 
     def may_miss_holds(self, started_at: float, now: float) -> bool:
@@ -145,7 +148,7 @@ class FailbackMonitor(Component):
             if is_lost(status.of(service.name, region.name))
         }
         if self._is_first_evaluation and self._has_missed_changes(now):
-            self._serving.forget()
+            self._serving.forget(self._services, status)
         self._is_first_evaluation = False
         if lost != self._lost:
             self._lost = lost
@@ -164,7 +167,8 @@ class FailbackMonitor(Component):
             failovers_in_s = self._failovers_at_edges(status, now)
         if begun := failovers_in_s.keys() - status.failovers_in_s.keys():
             self._announce_delays(begun)
-        status = with_clients_kept(status, failovers_in_s, self._plans.plan.services.values())
+        kept = failovers_in_s.keys() | self._serving.undecided
+        status = with_clients_kept(status, kept, self._plans.plan.services.values())
         standbys = {service.name: standbys_of(service, status) for service in self._services}
         return replace(status, failovers_in_s=failovers_in_s, standbys=standbys)
 

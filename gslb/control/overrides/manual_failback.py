@@ -10,8 +10,9 @@ region recovers. By then, the edge may have restarted, or another one may have n
 
 Until the failure has lasted for the service's `failover_delay`, nothing moves: see failover_delay.py.
 
-A region without clients is never held: neither a standby, nor one that was never up, nor one
-whose clients had nowhere to go. So the region that served last is normally one that isn't held.
+A region without clients is never held: neither a standby, nor one whose clients had nowhere to go.
+So the region that served last is normally one that isn't held. The clients of a new service count as
+those of its primary, even if that isn't up yet: what they write to the standby is missing there, too.
 """
 
 from __future__ import annotations
@@ -224,11 +225,14 @@ class ServingRegions:
         by_service: The regions that have clients, or had them last. It must survive a restart.
         last_resort: The services whose clients must stay with these regions although they are down.
         failovers_in_s: See Status.
+        undecided: The `service@region` of `by_service` whose state is unknown. They keep their
+            clients although another region is up, because only a failure may move those.
     """
 
     by_service: dict[str, tuple[str, ...]] = field(default_factory=dict)
     last_resort: dict[str, tuple[str, ...]] = field(default_factory=dict)
     failovers_in_s: dict[str, int] = field(default_factory=dict)
+    undecided: set[str] = field(default_factory=set)
     _timers: dict[str, FailureTimer] = field(default_factory=dict)  # by `service@region`
     # The `service@region` of `by_service` whose clients may be elsewhere already. They get no delay,
     # because that would bring the clients back.
@@ -241,9 +245,20 @@ class ServingRegions:
         self.by_service = {service: tuple(names) for service, names in by_service.items()}
         self._unserved_at = dict.fromkeys(by_service, now)
 
-    def forget(self) -> None:
-        """Drop what `restore` has loaded, because the cluster has gone on without this edge."""
-        self.by_service = {}
+    def begin(self, service: Service) -> None:
+        """Begin to follow a service that is new to this edge. Its regions may still be starting."""
+        self.by_service.setdefault(service.name, usual_regions(service, held=()))
+
+    def forget(self, services: Iterable[Service], status: Status) -> None:
+        """Let the Status say who has the clients, because the cluster has gone on without this edge.
+
+        While no region is up, the clients are waiting for their usual ones.
+        """
+        self.by_service = {
+            service.name: usual_regions(service, held=())
+            for service in services
+            if State.UP not in _takers(service, service.regions, status).values()
+        }
         self._unserved_at = {}
 
     def adopt(self, service: Service) -> None:
@@ -285,6 +300,8 @@ class ServingRegions:
             key: self._draining_since.get(key, now) for key in self._self_draining(services, status)
         }
         self._count_down(services, status, failing_since, now)
+        self.undecided = set(self._undecided(services, status))
+        status = with_clients_kept(status, self.undecided, services)
         kept = with_clients_kept(status, self.failovers_in_s, services)
         before, self.by_service = self.by_service, {}
         self.last_resort = {}
@@ -307,7 +324,7 @@ class ServingRegions:
                     self.failovers_in_s.pop(service_key(service.name, region.name), None)
             else:
                 takers = _takers(service, regions, kept) if lost else takers
-                # A region that is unknown was perhaps never up.
+                # A standby that is unknown was perhaps never up.
                 names = tuple(
                     region.name
                     for region, state in takers.items()
@@ -355,6 +372,15 @@ class ServingRegions:
                 left_s = service.failover_delay_s - timer.failed_s(now)
                 if has_failed and left_s > 0:
                     self.failovers_in_s[key] = math.ceil(left_s)
+
+    def _undecided(self, services: Iterable[Service], status: Status) -> Iterator[str]:
+        for service in services:
+            health = {name: status.of(service.name, name) for name in service.region_names}
+            states = {name: each.state for name, each in health.items() if each is not None}
+            for name in self.by_service.get(service.name, ()):
+                is_outranked = states.get(name) is State.UNKNOWN and State.UP in states.values()
+                if is_outranked and service.has_manual_failback_in(name):
+                    yield service_key(service.name, name)
 
     def _leaves_whole(self, region: Region, status: Status) -> bool:
         """Whether to hold a region for all services. That must not cut the delay of any short."""

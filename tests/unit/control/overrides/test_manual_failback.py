@@ -79,10 +79,27 @@ def test_a_region_waits_if_its_clients_go_elsewhere_because_it_has_failed(servic
     assert observe(serving, seen, service=service) == []  # so an early `undrain` holds
 
 
-def test_a_region_that_was_never_up_does_not_wait():
+def test_a_primary_that_was_never_up_is_held_when_its_clients_go_elsewhere():
     serving = ServingRegions()
+    serving.begin(WWW)
     observe(serving, status(eu=UNKNOWN, us=UNKNOWN, ap=UNKNOWN))
-    assert observe(serving, status(eu=DOWN)) == []
+    assert observe(serving, status(eu=DOWN)) == ["www@eu"]
+
+
+def test_a_primary_whose_state_is_unknown_keeps_its_clients():
+    serving = after_all_were_up()
+    assert observe(serving, status(eu=UNKNOWN)) == []
+    assert (serving.by_service, serving.undecided) == ({"www": ("eu",)}, {"www@eu"})
+    assert observe(serving, status(eu=DOWN)) == ["www@eu"]
+    assert serving.undecided == set()
+
+
+def test_an_edge_that_joins_later_holds_no_region_whose_clients_have_left_already():
+    serving = ServingRegions()
+    serving.begin(WWW)
+    serving.forget([WWW], status(eu=DOWN))
+    assert observe(serving, status(eu=DOWN), now=1) == []
+    assert (serving.by_service, serving.last_resort) == ({"www": ("us",)}, {})
 
 
 def test_an_isolated_edge_keeps_the_clients_where_they_were():
