@@ -226,7 +226,7 @@ class ServingRegions:
         last_resort: The services whose clients must stay with these regions although they are down.
         failovers_in_s: See Status.
         undecided: The `service@region` of `by_service` whose state is unknown. They keep their
-            clients although another region is up, because only a failure may move those.
+            clients for the delay, so that a standby that answers sooner doesn't get them.
     """
 
     by_service: dict[str, tuple[str, ...]] = field(default_factory=dict)
@@ -239,6 +239,7 @@ class ServingRegions:
     _vacated: set[str] = field(default_factory=set)
     _unserved_at: dict[str, float] = field(default_factory=dict)  # by service
     _draining_since: dict[str, float] = field(default_factory=dict)  # by `service@region`
+    _undecided_until: dict[str, float] = field(default_factory=dict)  # by `service@region`
 
     def restore(self, by_service: Mapping[str, Sequence[str]], now: float) -> None:
         """Restore `by_service`. The regions may be starting together with this edge."""
@@ -246,18 +247,23 @@ class ServingRegions:
         self._unserved_at = dict.fromkeys(by_service, now)
 
     def begin(self, service: Service) -> None:
-        """Begin to follow a service that is new to this edge. Its regions may still be starting."""
-        self.by_service.setdefault(service.name, usual_regions(service, held=()))
+        """Begin to follow a service that is new to this edge. Its primary may still be starting.
+
+        If several regions share the clients, one that starts late just joins the others.
+        """
+        if len(usual := usual_regions(service, held=())) == 1:
+            self.by_service.setdefault(service.name, usual)
 
     def forget(self, services: Iterable[Service], status: Status) -> None:
         """Let the Status say who has the clients, because the cluster has gone on without this edge.
 
-        While no region is up, the clients are waiting for their usual ones.
+        While no region is up, it says nothing.
         """
         self.by_service = {
-            service.name: usual_regions(service, held=())
+            service.name: self.by_service[service.name]
             for service in services
-            if State.UP not in _takers(service, service.regions, status).values()
+            if service.name in self.by_service
+            and State.UP not in _takers(service, service.regions, status).values()
         }
         self._unserved_at = {}
 
@@ -300,7 +306,11 @@ class ServingRegions:
             key: self._draining_since.get(key, now) for key in self._self_draining(services, status)
         }
         self._count_down(services, status, failing_since, now)
-        self.undecided = set(self._undecided(services, status))
+        self._undecided_until = {
+            key: self._undecided_until.get(key, now + max(delay_s, RETURN_TOGETHER_S))
+            for key, delay_s in self._unknown(services, status)
+        }
+        self.undecided = {key for key, until in self._undecided_until.items() if now < until}
         status = with_clients_kept(status, self.undecided, services)
         kept = with_clients_kept(status, self.failovers_in_s, services)
         before, self.by_service = self.by_service, {}
@@ -373,14 +383,15 @@ class ServingRegions:
                 if has_failed and left_s > 0:
                     self.failovers_in_s[key] = math.ceil(left_s)
 
-    def _undecided(self, services: Iterable[Service], status: Status) -> Iterator[str]:
+    def _unknown(self, services: Iterable[Service], status: Status) -> Iterator[tuple[str, float]]:
+        """Yield each `service@region` that would lose its clients unseen, with its delay."""
         for service in services:
             health = {name: status.of(service.name, name) for name in service.region_names}
             states = {name: each.state for name, each in health.items() if each is not None}
             for name in self.by_service.get(service.name, ()):
                 is_outranked = states.get(name) is State.UNKNOWN and State.UP in states.values()
                 if is_outranked and service.has_manual_failback_in(name):
-                    yield service_key(service.name, name)
+                    yield service_key(service.name, name), service.failover_delay_s
 
     def _leaves_whole(self, region: Region, status: Status) -> bool:
         """Whether to hold a region for all services. That must not cut the delay of any short."""

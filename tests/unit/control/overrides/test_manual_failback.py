@@ -94,6 +94,28 @@ def test_a_primary_whose_state_is_unknown_keeps_its_clients():
     assert serving.undecided == set()
 
 
+def test_a_primary_that_no_edge_can_check_does_not_keep_them_for_ever():
+    serving = after_all_were_up()
+    observe(serving, status(eu=UNKNOWN))
+    observe(serving, status(eu=UNKNOWN), now=RETURN_TOGETHER_S)
+    assert (serving.by_service, serving.undecided) == ({"www": ("us",)}, set())
+
+
+def test_one_of_several_active_regions_may_start_late():
+    service = replace(WWW, chain=(Nearest(),))
+    serving = ServingRegions()
+    serving.begin(service)
+    assert observe(serving, status(ap=DOWN), service=service) == []
+
+
+def test_an_edge_that_restarts_while_no_region_is_up_keeps_what_it_has_saved():
+    serving = ServingRegions()
+    serving.restore({"www": ("us",)}, now=0)
+    serving.begin(WWW)
+    serving.forget([WWW], status(eu=DOWN, us=DOWN, ap=DOWN))
+    assert serving.by_service == {"www": ("us",)}
+
+
 def test_an_edge_that_joins_later_holds_no_region_whose_clients_have_left_already():
     serving = ServingRegions()
     serving.begin(WWW)
