@@ -155,10 +155,15 @@ def eligible(
 
 
 def _preferred(pool: Pool, excluded: set[str]) -> dict[str, Server]:
-    """Of the servers that aren't excluded, return those with the lowest priority number."""
+    """Of the servers that aren't excluded, return those with the lowest priority number.
+
+    With `single_active`, the id decides among those. Unlike the order of registered or discovered
+    servers, it is the same at all nodes.
+    """
     for group in pool.by_priority:
         if not group.keys() <= excluded:
-            return without(group, excluded)
+            servers = without(group, excluded)
+            return dict([min(servers.items())]) if pool.single_active else servers
     return {}
 
 

@@ -630,6 +630,9 @@ class PoolState:
         """Return the ids of the servers whose active connections must end (`close_on_down`)."""
         if not self.pool.close_on_down:
             return ()
+        # As HAProxy's `on-marked-up shutdown-backup-sessions`. `_active` also has removed servers.
+        if self.pool.single_active and self._eligible.by_id:
+            return self._active.keys() - self._eligible.by_id.keys()
         # Servers that are down get new requests in this mode, so they keep the old ones, too.
         if self._eligible.panic and self.pool.panic == "all":
             return ()

@@ -454,6 +454,8 @@ class Pool:
         http2_for_grpc: Without ``http2``: whether gRPC calls use it, if the server supports it.
         body_bytes_max: The largest request body, or 0 for the limit of the balancer.
         close_on_down: Whether the active connections to a server end when it is marked down.
+        single_active: Whether only one server has connections at any time. It then has
+            `close_on_down`, and only TCP listeners use it.
         restart_timeout_s: How long requests wait when its last server refuses connections. None
             for the default: see `primary_wait.restart_timeout_s`.
         auto_host_rewrite: Whether each server gets its own name as the Host.
@@ -488,6 +490,7 @@ class Pool:
     timeouts: RouteTimeouts = field(default_factory=RouteTimeouts)
     body_bytes_max: int = 0
     close_on_down: bool = False
+    single_active: bool = False
     restart_timeout_s: float | None = None
     auto_host_rewrite: bool = False
     role: Literal["primary"] | None = None

@@ -105,6 +105,7 @@ apps: .venv  ## run git, S3, Django, etcd, a browser and databases behind gslb; 
 		/usr/lib/python3/dist-packages/gunicorn:python3-gunicorn /usr/lib/python3/dist-packages/django:python3-django \
 		/usr/lib/python3/dist-packages/boto3:python3-boto3 redis-server:redis-server \
 		/usr/sbin/mariadbd:mariadb-server-core mariadb:mariadb-client-core \
+		/usr/lib/galera:galera-4 wsrep_sst_rsync:mariadb-server rsync:rsync \
 		/usr/share/doc/postgresql:postgresql patroni:patroni /usr/lib/python3/dist-packages/etcd:python3-etcd
 	@# Debian has no SeaweedFS. Without it and without micromamba, S3 fails.
 	-command -v weed .cache/seaweedfs/bin/weed || micromamba create -qy -p .cache/seaweedfs -c conda-forge seaweedfs

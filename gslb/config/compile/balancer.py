@@ -198,6 +198,8 @@ def _compile_pool(name: str, pool: PoolSection) -> Pool:
     }
     if pool.role:
         converted |= {"panic": "fail", "close_on_down": True}
+    if pool.single_active:
+        converted |= {"close_on_down": True}
     return Pool(name=name, **(dict(pool) | converted))
 
 

@@ -277,6 +277,13 @@ class PoolSection(Section):
         False,
         description="close a server's active connections when it is marked down: see docs/reference/health.md",
     )
+    single_active: bool = Field(
+        False,
+        description=(
+            "only the first available server has TCP connections, and those to all others are "
+            "closed: see docs/reference/tcp.md"
+        ),
+    )
     restart_timeout_s: Annotated[Duration, DurationRange("0s", "5m")] | None = Field(
         None,
         alias="restart_timeout",
@@ -410,6 +417,28 @@ class PoolSection(Section):
             raise conflict("close_on_down", because="clients must leave a former primary")
         if self.scaling is not None:
             raise conflict("scaling", because="standbys would be replaced as failed servers")
+        return self
+
+    @model_validator(mode="after")
+    def _agrees_with_single_active(self) -> PoolSection:
+        if not self.single_active:
+            return self
+        is_given = self.model_fields_set
+        conflicts = {
+            "role": (self.role, "gslb chooses the server, and not the check"),
+            "algorithm": ("algorithm" in is_given, "`priority` chooses the server"),
+            "breaker": (self.breaker, "all workers and nodes must choose the same server"),
+            "panic_threshold": (self.panic_threshold, "the servers must never share the clients"),
+            "slow_start": (self.slow_start, "a server gets all clients or none"),
+            "scaling": (self.scaling, "more servers would take no load"),
+            "close_on_down": (
+                "close_on_down" in is_given and not self.close_on_down,
+                "clients must leave a server that is down",
+            ),
+        }
+        for key, (is_conflict, because) in conflicts.items():
+            if is_conflict:
+                raise refusal_at((key,), f"with single_active, {because}", f"remove {key}")
         return self
 
     @model_validator(mode="after")

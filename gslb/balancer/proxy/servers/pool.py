@@ -623,9 +623,11 @@ class ProxyPool:
     def log_closing(self, server: Server) -> None:
         """Log that the connections to one of `servers_to_close` are being closed."""
         if not is_repeat("close_on_down", self.name, server.id):
-            log.warning(
-                "server %s/%s: closing its connections (close_on_down)", self.name, server.id
-            )
+            reason = "close_on_down"
+            if self.state.pool.single_active and self.state.usable_servers:
+                [active] = self.state.usable_servers
+                reason = f"single_active: {active.id} is the active server"
+            log.warning("server %s/%s: closing its connections (%s)", self.name, server.id, reason)
 
     def failed(self, reason: str) -> None:
         """Count an error under the label `reason` of `gslb_http_upstream_errors_total`."""

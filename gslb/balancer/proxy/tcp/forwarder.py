@@ -6,6 +6,7 @@ pool's `attempts`. Open connections continue when their server drains or leaves 
 worker has one `Forwarder`. drain.py decides what happens when the whole region drains.
 
 While a pool with `role: primary` has none, new connections wait (see balancer/primary_wait.py).
+With `single_active`, they wait in the same way until the checks have noticed a dead server.
 """
 
 from __future__ import annotations
@@ -341,11 +342,11 @@ class TcpSession:
         return result
 
     async def _wait_for_primary(self, wait: RequestWait, failure: str) -> bool:
-        """Wait in the queue of a pool with `role: primary`. Return whether to try again."""
+        """Wait in the queue of a pool that may use only one server. Return whether to try again."""
         pool = self._pool
         clock = pool.runtime.clock
         is_removed = self._forwarder.pools().get(self.pool_name) is not pool
-        if pool.state.pool.role != "primary" or is_removed:
+        if not (pool.state.pool.role or pool.state.pool.single_active) or is_removed:
             return False
         if not pool.awaits_primary:
             timeout_s = self._timeouts.primary_s

@@ -9,8 +9,12 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import threading
 from collections.abc import Callable, Iterator
+from functools import partial
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import Any
 
 from ruamel.yaml import YAML
 
@@ -53,7 +57,7 @@ def balancer(folder: Path, pool: str) -> Iterator[str]:
         "balancer": {
             "workers": 2,
             "listen": [http, {"address": f"127.0.0.1:{port}", "tcp": pool}],
-            **YAML(typ="safe").load(code_block("yaml", f"  {pool}:")),
+            "pools": YAML(typ="safe").load(code_block("yaml", f"  {pool}:"))["pools"],
         },
     }
     config = folder / "config"
@@ -139,6 +143,65 @@ def mariadb(_: Site, folder: Path) -> None:
             assert not aborted, aborted
 
 
+class ClusterCheck(BaseHTTPRequestHandler):
+    """Does what Percona's `clustercheck` does behind inetd."""
+
+    def __init__(self, is_synced: Callable[[], bool], *arguments: Any) -> None:
+        self._is_synced = is_synced
+        super().__init__(*arguments)
+
+    def do_GET(self) -> None:
+        self.send_response_only(200 if self._is_synced() else 503)
+        self.end_headers()
+
+
+def galera(_: Site, folder: Path) -> None:
+    client = ["mariadb", "--no-defaults", "--skip-column-names"]
+
+    def as_root(host: str, statement: str) -> str:
+        return run(*client, "-S", data / f"{host}.sock", "-e", statement)
+
+    def is_synced(host: str) -> bool:
+        return as_root(host, "SHOW STATUS LIKE 'wsrep_local_state'").endswith("\t4")
+
+    def node(host: str) -> contextlib.AbstractContextManager[subprocess.Popen[bytes]]:
+        command = ["/usr/sbin/mariadbd", "--no-defaults", f"--datadir={data / host}"]
+        command += ["--user=mysql", f"--bind-address={host}", f"--socket={data / host}.sock"]
+        command += ["--wsrep-on", "--wsrep-provider=/usr/lib/galera/libgalera_smm.so"]
+        command += [f"--wsrep-provider-options=gmcast.listen_addr=tcp://{host}:4567;gcache.size=8M"]
+        command += [f"--wsrep-cluster-address=gcomm://{'' if host == FIRST else FIRST}"]
+        command += [f"--wsrep-node-address={host}", "--binlog-format=ROW", "--skip-name-resolve"]
+        return program(command, folder / f"{host}.log")
+
+    with contextlib.ExitStack() as stack:
+        # The state transfer doesn't work as root, and no other user can enter `folder`.
+        data = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        shutil.chown(data, "mysql")
+        for host in (FIRST, SECOND):
+            options = ["--no-defaults", f"--datadir={data / host}", "--user=mysql"]
+            run("mariadb-install-db", *options, "--force", "--skip-test-db")
+            stack.enter_context(node(host))
+            until(partial(is_synced, host), START_S, f"{host} is synced")
+            handler = partial(ClusterCheck, partial(is_synced, host))
+            checks = stack.enter_context(ThreadingHTTPServer((host, 9200), handler))
+            threading.Thread(target=checks.serve_forever, daemon=True).start()
+            stack.callback(checks.shutdown)
+        as_root(FIRST, "CREATE USER app")
+        port = stack.enter_context(balancer(folder, "galera"))
+        app = [*client, "-h", "127.0.0.1", "-P", port, "-u", "app", "-e"]
+
+        def move(source: str, target: str, statement: str) -> None:
+            expect_only(source, partial(run, *app, "SELECT @@bind_address"))
+            held = stack.enter_context(program([*app, "DO SLEEP(600)"], folder / "client.log"))
+            until(lambda: "SLEEP" in as_root(source, "SHOW PROCESSLIST"), START_S, "a session")
+            as_root(FIRST, statement)
+            expect_only(target, partial(run, *app, "SELECT @@bind_address"))
+            until(held.poll, START_S, f"the session at {source} ends")
+
+        move(FIRST, SECOND, "SET GLOBAL wsrep_desync = 1")
+        move(SECOND, FIRST, "SET GLOBAL wsrep_desync = 0")
+
+
 def patroni_settings(host: str, etcd_address: str, data: str) -> dict[str, object]:
     return {
         "scope": "test",
@@ -193,4 +256,4 @@ def postgresql(site: Site, folder: Path) -> None:
         expect_only(SECOND, ask_address)
 
 
-RECIPES = {"postgresql": postgresql, "mariadb": mariadb, "redis": redis}
+RECIPES = {"postgresql": postgresql, "mariadb": mariadb, "galera": galera, "redis": redis}

@@ -603,6 +603,21 @@ async def test_close_on_down_resets_only_the_connections_of_that_server(start, s
     writer.close()
 
 
+async def test_the_single_active_server_is_not_bypassed_while_it_refuses(
+    start, server, refusing_port
+):
+    second = await server()
+    pool = pool_of([refusing_port, second.port], attempts=3)
+    running = await start(replace(pool, single_active=True, close_on_down=True))
+    reader, writer = await connect(running)
+    writer.write(b"early")
+    await until(lambda: running.count("gslb_http_upstream_connections_total") >= 2, timeout_s=30)
+    assert not second.peers
+    running.proxy.swap(World(running.plan, Status(servers={"web/web-1": State.DOWN})))
+    assert await reader.readexactly(5) == b"early"
+    writer.close()
+
+
 async def test_a_server_on_a_unix_socket(start, on_socket):
     good = await on_socket(Backend(lambda _, reader, writer: echo(reader, writer)))
     admin = await on_socket(Backend(), "gslb-eu-west.sock")
