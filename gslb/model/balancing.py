@@ -111,6 +111,10 @@ class HealthCheck:
             "server's"
         ),
     ] = 0
+    tls: Annotated[
+        ServerTls | None,
+        doc("TLS for the checks only, also on another `port`; default: the pool's `tls`"),
+    ] = None
     # The scheme, host and port to check instead of the server's own address.
     url: Annotated[str, Internal()] = ""
     initial: Annotated[
@@ -535,6 +539,11 @@ class Pool:
         if server.protocol == "https":
             return self.tls or _DEFAULT_TLS
         return None if server.protocol == "http" else self.tls
+
+    @property
+    def configured_tls(self) -> tuple[ServerTls, ...]:
+        """The TLS settings of its requests and of its health check, whose files must be loaded."""
+        return tuple(tls for tls in (self.tls, self.health and self.health.tls) if tls)
 
     def host_for(self, server: Server) -> str:
         """Return the Host for a server of this pool, or "" to keep that of the request."""

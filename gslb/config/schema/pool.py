@@ -26,7 +26,7 @@ from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.config.schema import plugins
 from gslb.config.schema.limits import LIMITS_MAX
 from gslb.config.schema.plugins import refusal_at
-from gslb.health.check import CHECKS
+from gslb.health.check import CHECKS, Command
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.checks.tls import TlsCheck
 from gslb.model import (
@@ -156,7 +156,11 @@ def _parse_health(value: Any, info: ValidationInfo) -> HealthCheck | None:
         raise refusal("this is not a check", remedy)
     if info.data.get("role"):
         value = {"initial": "down", **value}
-    return plugins.build_check(HealthCheck, value)
+    health = plugins.build_check(HealthCheck, value, info.context)
+    if health.tls is not None and isinstance(health.check.request(), Command | None):
+        remedy = "write type: tls or type: http, or remove tls"
+        raise refusal_at(("tls",), "this check makes no TLS handshake", remedy)
+    return health
 
 
 def _validate_sticky(rule: Sticky) -> Sticky:
@@ -256,6 +260,9 @@ class PoolSection(Section):
         validate_default=True,
         description="how a server is chosen: a name, or `{name: {options}}`",
     )
+    tls: ServerTls | None = Field(
+        None, description="HTTPS to the servers, also for health checks; default: HTTP"
+    )
     # This must precede `health`, whose validator reads it.
     role: Literal["primary"] | None = Field(
         None,
@@ -306,9 +313,6 @@ class PoolSection(Section):
         0,
         alias="max_body_size",
         description="a request with a larger body gets 413; default: that of the balancer",
-    )
-    tls: ServerTls | None = Field(
-        None, description="HTTPS to the servers, also for health checks; default: HTTP"
     )
     auto_host_rewrite: bool = Field(
         False,

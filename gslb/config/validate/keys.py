@@ -25,7 +25,7 @@ from gslb.config.validate.zones import path_of
 from gslb.errors import ConfigError, TlsError
 from gslb.http.tls.contexts import set_ciphers
 from gslb.http.tls.material import CertificateInfo
-from gslb.model import KeyPair, Listener, ListenTls
+from gslb.model import KeyPair, Listener, ListenTls, ServerTls
 
 _MISSING_CERTIFICATE_REMEDY = "its clients use HTTPS: add one with this name"
 
@@ -201,11 +201,19 @@ def _check_listener(
 def _check_pool(document: Document, path: KeyPath, pool: PoolSection, checks: KeyChecks) -> None:
     if pool.scaling is not None:
         _check_authorities(document, (*path, "scaling", "driver"), pool.scaling.driver.ca)
-    if pool.tls is None:
+    _check_server_tls(document, (*path, "tls"), pool.tls, checks)
+    if pool.health is not None:
+        _check_server_tls(document, (*path, "health", "tls"), pool.health.tls, checks)
+
+
+def _check_server_tls(
+    document: Document, path: KeyPath, tls: ServerTls | None, checks: KeyChecks
+) -> None:
+    if tls is None:
         return
-    if (pair := pool.tls.pair) is not None:
-        _check_pair(document, (*path, "tls"), pair, checks)
-    _check_authorities(document, (*path, "tls"), pool.tls.ca)
+    if tls.pair is not None:
+        _check_pair(document, path, tls.pair, checks)
+    _check_authorities(document, path, tls.ca)
 
 
 def _check_authorities(document: Document, path: KeyPath, ca: str | None, key: str = "ca") -> None:

@@ -336,7 +336,7 @@ def _check_pools(document: Document, balancer: BalancerSection) -> None:
         if pool.health is None or not isinstance(pool.health.check.request(), Handshake):
             continue
         path: KeyPath = ("balancer", "pools", name, "health")
-        if pool.tls is None and name not in passed_through:
+        if pool.tls is None and pool.health.tls is None and name not in passed_through:
             message = (
                 "all servers would be down: the check requires a TLS handshake, but the "
                 "pool speaks HTTP without it"

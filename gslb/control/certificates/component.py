@@ -131,10 +131,9 @@ class CertificateWatcher(Component):
 
         pools = plan.balancer.pools if plan.balancer is not None else {}
         for pool in pools.values():
-            if pool.tls is not None:
-                if pool.tls.pair is not None:
-                    users.setdefault(pool.tls.pair, []).append(f"pool {pool.name}")
-                authorities.append(pool.tls.ca)
+            for pair in {one.pair for one in pool.configured_tls if one.pair is not None}:
+                users.setdefault(pair, []).append(f"pool {pool.name}")
+            authorities += [one.ca for one in pool.configured_tls]
 
         self._users = users
         self._ca_paths = {path for path in authorities if path}

@@ -304,7 +304,7 @@ class ServerMonitor(Component):
                     health.rise,
                     health.fall,
                     _url(pool, server, health),
-                    pool.tls_to(server),
+                    health.tls or pool.tls_to(server),
                     pool.role,
                     is_database,
                 )
@@ -928,16 +928,16 @@ def server_targets(pools: Iterable[Pool]) -> dict[Hashable, ProbeTarget]:
 
 
 def _probe_target(pool: Pool, server: Server, health: HealthCheck) -> ProbeTarget:
-    """Return a target that connects as requests do, unless the check has its own URL or port."""
+    """Return a target that connects as requests do, except for the check's own URL, port or TLS."""
     fast_s = max(FAST_MIN_S, health.interval_s / FAST_INTERVAL_DIVISOR)
     times = health.interval_s, fast_s, health.timeout_s
     if health.url:
         return ProbeTarget(health.check, health.url, *times)
-    tls = pool.tls_to(server)
+    tls = health.tls or pool.tls_to(server)
     name = "" if tls is None else tls.server_name
     check = health.check
 
-    # The URL is plain, so only a check of the type `tls` uses the TLS settings.
+    # Without `health.tls` the URL is plain, so only a check of the type `tls` uses the pool's.
     if health.uses_other_port(server):
         return ProbeTarget(check, _url(pool, server, health), *times, tls, name)
 
@@ -962,7 +962,7 @@ def _probe_target(pool: Pool, server: Server, health: HealthCheck) -> ProbeTarge
 
 def _url(pool: Pool, server: Server, health: HealthCheck) -> str:
     is_plain = pool.tls_to(server) is None or health.uses_other_port(server)
-    scheme = "http" if is_plain else "https"
+    scheme = "http" if is_plain and health.tls is None else "https"
     host = network_host(server.host)
     port = health.port or server.port
     authority = host_port(host, port) if port else host

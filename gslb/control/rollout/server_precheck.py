@@ -283,7 +283,7 @@ class ServerPreCheck:
                 done.set()
 
         if trackers:
-            self._load_keys([pool.tls for pool in checked if pool.tls is not None])
+            self._load_keys([tls for pool in checked for tls in pool.configured_tls])
             probes = Probes(on_result, changing=lambda _: True, probe=self._prober.probe)
             probes.set_targets(server_targets(checked))
             await probes.run()

@@ -13,7 +13,7 @@ _HOST = re.compile(r"[A-Za-z0-9._-]{0,253}").fullmatch
 @CHECKS.register("tls")
 @dataclass(frozen=True, slots=True)
 class TlsCheck:
-    """A TLS handshake, verified with the CAs of the pool's `tls`, or else with the system's.
+    """A TLS handshake, verified with the CAs in `health.tls` or the pool's `tls`, or the system's.
 
     Attributes:
         server_name: the name that the certificate must have, also sent as SNI; "" is the pool's, or

@@ -24,6 +24,7 @@ EXCLUDED = {
     "pools.tls.passphrase_file": "it only matters while the key is read",
     "routes.rewrite_location": "it only omits steps, so that a Location stays as it is",
     "pools.health.port": "it changes where the prober connects, and nothing about a request",
+    "pools.health.tls": "it changes how the prober connects, and nothing about a request",
     "pools.health.shed_load": "it only makes servers count as full, and needs an overload",
     "pools.single_active": "it only narrows the servers of a TCP pool, and refuses the others' keys",
     "pools.discover": "it only adds servers, and needs a resolver or Kubernetes",

@@ -1,6 +1,7 @@
 """Where the health checks of a configured pool connect to."""
 
 import asyncio
+import ssl
 import tempfile
 
 import pytest
@@ -9,8 +10,9 @@ from gslb.config.compile.balancer import _compile_pool
 from gslb.control.health.server_monitor import server_targets
 from gslb.health.probing.prober import Prober
 from tests.support.clocks.async_wait import until
-from tests.support.config.config_files import changed, loaded
+from tests.support.config.config_files import changed, loaded, problems
 from tests.support.proxy.proxy_harness import Backend
+from tests.support.tls.certificates import Authority
 
 
 @pytest.fixture
@@ -68,3 +70,30 @@ async def test_a_check_of_a_unix_socket(tmp_path, health):
 async def test_the_other_port_of_a_unix_socket_is_on_localhost(tmp_path, backend):
     health = f"health: {{type: http, port: {backend.port}}}"
     assert (await probe(tmp_path, f"servers: [{{host: 'unix:/missing'}}], {health}")).ok
+
+
+@pytest.mark.parametrize("kind", ["http", "tls"])
+@pytest.mark.parametrize(
+    "settings",
+    [
+        "servers: [127.0.0.1:PORT], health: {CHECK}",
+        "servers: [127.0.0.1:PORT], health: {CHECK}, tls: {verify: true}",
+        "servers: [127.0.0.1:1], health: {CHECK, port: PORT}",
+    ],
+)
+async def test_a_check_uses_its_own_tls(tmp_path, kind, settings):
+    issued = Authority(tmp_path / "keys").issue("untrusted.example.com")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(issued.certificate, issued.key)
+    server = await Backend(tls=context).start()
+    settings = settings.replace("CHECK", f"type: {kind}, tls: {{verify: false}}")
+    result = await probe(tmp_path, settings.replace("PORT", str(server.port)))
+    await server.stop()
+    assert result.ok, result.reason
+
+
+@pytest.mark.parametrize("check", ["type: tcp", "type: exec, command: [/bin/true]"])
+def test_tls_is_refused_in_a_check_without_a_handshake(tmp_path, check):
+    text = changed("west.yaml", "type: http, path: /health", f"{check}, tls: {{}}")
+    [problem] = problems(tmp_path, {"west.yaml": text})
+    assert problem.path == "balancer.pools.web.health.tls"

@@ -236,3 +236,9 @@ def test_a_wrong_url_of_slack_is_not_repeated(tmp_path):
     (problem,) = messages_of(tmp_path, files)
     assert "not the URL of an incoming webhook" in str(problem)
     assert "s3cret" not in str(problem)
+
+
+def test_the_tls_files_of_a_health_check(tmp_path):
+    text = changed("west.yaml", "path: /health", "tls: {ca: missing.pem}")
+    [problem] = messages_of(tmp_path, {**FILES, "west.yaml": text}, ALL)
+    assert problem.path == "balancer.pools.web.health.tls.ca"
