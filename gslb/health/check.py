@@ -41,11 +41,13 @@ class Exchange:
         send: The bytes to send.
         alpn: The protocol to request if the connection uses TLS.
         udp: The request and the reply are one datagram each, without a connection.
+        greeting: Nothing is sent until the server has sent these bytes.
     """
 
     send: bytes
     alpn: str = "http/1.1"
     udp: bool = False
+    greeting: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,12 +84,15 @@ class ProbeReply:
         headers: The header fields, with names in lower case.
         body: At most BODY_MAX_BYTES of the body.
         certificate: None without TLS, or if it wasn't verified.
+        greeting: What arrived while an Exchange waited for its greeting. If that is missing from
+            it, nothing was sent.
     """
 
     status: int = 0
     headers: dict[str, str] = field(default_factory=dict)
     body: bytes = b""
     certificate: PeerCertificate | None = None
+    greeting: bytes = b""
 
 
 ProbeAction = ProbeRequest | Exchange | Handshake | Command | None

@@ -239,7 +239,7 @@ async def _connect_to_any_address(
 async def exchange(
     target: ProbeTarget, action: Exchange, context: ssl.SSLContext | None
 ) -> ProbeReply:
-    """Send bytes, and read the reply. Raises OSError."""
+    """Wait for the greeting, send bytes, and read the reply. Raises OSError."""
     if action.udp:
         return await _exchange_datagram(target, action.send)
 
@@ -247,18 +247,27 @@ async def exchange(
     is_complete = cast("ExchangeCheck", target.check).is_complete
     try:
         certificate = peer_certificate(writer.transport)
-        writer.write(action.send)
-        data = b""
-        while not is_complete(data) and len(data) < BODY_MAX_BYTES:
-            more = await reader.read(_READ_BYTES)
-            if not more and not data:  # no reply, as from a port forwarder whose server is gone
-                raise ConnectionResetError
-            if not more:
-                break
-            data += more
-        return ProbeReply(0, {}, data[:BODY_MAX_BYTES], certificate)
+        greeting = await _read_until(reader, lambda data: action.greeting in data)
+        body = b""
+        if action.greeting in greeting:
+            writer.write(action.send)
+            body = await _read_until(reader, is_complete)
+        return ProbeReply(0, {}, body, certificate, greeting)
     finally:
         writer.transport.abort()
+
+
+async def _read_until(reader: asyncio.StreamReader, is_complete: Callable[[bytes], bool]) -> bytes:
+    """Read until the data is complete or ends, but at most BODY_MAX_BYTES."""
+    data = b""
+    while not is_complete(data) and len(data) < BODY_MAX_BYTES:
+        more = await reader.read(_READ_BYTES)
+        if not more and not data:  # no reply, as from a port forwarder whose server is gone
+            raise ConnectionResetError
+        if not more:
+            break
+        data += more
+    return data[:BODY_MAX_BYTES]
 
 
 async def _exchange_datagram(target: ProbeTarget, request: bytes) -> ProbeReply:

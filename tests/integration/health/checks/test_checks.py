@@ -77,6 +77,40 @@ async def test_a_server_may_speak_first_and_slowly():
 
 
 @pytest.mark.parametrize(
+    ("greeting", "answer", "ok", "reason"),
+    [
+        (b"220-mx\r\n220 mx\r\n", b"221 Bye\r\n", True, "received '221 '"),
+        (b"220 221 \r\n", b"500 No\r\n", False, "expected '221 ', received b'500"),
+        (b"421 Busy\r\n", b"221 Bye\r\n", False, "expected the greeting '220 ', received b'421"),
+    ],
+)
+async def test_a_check_sends_only_after_the_greeting(greeting, answer, ok, reason):
+    is_accepted = greeting.startswith(b"220")
+    command = asyncio.get_running_loop().create_future()
+
+    async def smtp(reader, writer):
+        writer.write(greeting)
+        if not is_accepted:
+            writer.write_eof()
+        command.set_result(await reader.readline())
+        if is_accepted:
+            writer.write(answer)
+        writer.close()
+
+    check = TcpCheck(greeting="220 ", send=r"QUIT\r\n", expect="221 ")
+    async with await asyncio.start_server(smtp, "127.0.0.1", 0) as server:
+        result = await verdict(check, server.sockets[0].getsockname()[1])
+        assert await command == (b"QUIT\r\n" if is_accepted else b"")
+    assert result[0] is ok
+    assert reason in result[1]
+
+
+def test_a_greeting_without_send_is_refused():
+    with pytest.raises(ValueError, match="write the text as expect"):
+        TcpCheck(greeting="220 ")
+
+
+@pytest.mark.parametrize(
     ("text", "meant"),
     [
         ("", b""),
