@@ -24,7 +24,8 @@ _SHARE = re.compile(r"(\d+(?:\.\d+)?)\s*%")
 _SIZE = re.compile(r"(\d{1,9})\s?(B|KiB|MiB|GiB)")
 _BYTES_PER_UNIT = {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "B": 1}
 _ESCAPE = re.compile(r"\\(x[0-9A-Fa-f]{2}|.?)", re.DOTALL)
-_NAMED_ESCAPES = {"r": b"\r", "n": b"\n", "t": b"\t", "0": b"\0", "\\": b"\\"}
+_NAMED_ESCAPES = {"r": b"\r", "n": b"\n", "t": b"\t", "0": b"\0", "\\": b"\\", "\n": b""}
+_NOT_ASCII_TEXT = re.compile(r"[^\r\n\t -~]")
 DURATION_MAX_S = 366 * 86400.0
 ESCAPED_MAX = 1024
 
@@ -117,13 +118,23 @@ def parse_rate(value: object) -> Rate:
 
 
 def unescaped(text: str) -> bytes:
-    r"""Encode a text as UTF-8, resolving the escapes ``\r \n \t \0 \\`` and ``\xNN``.
+    r"""Convert ASCII text to bytes, resolving the escapes ``\r \n \t \0 \\`` and ``\xNN``.
+
+    A backslash at the end of a line joins it with the next one.
+
+    Other characters are refused, because YAML resolves escapes in double quotes before we see them.
+    Then ``"\xfc"`` can't be told from ``ü``, and the byte ``"\x5c"`` would begin another escape.
 
     Raises:
-        ValueError: If the text is too long, or has another escape.
+        ValueError: If the text is too long, or has another escape or character.
     """
     if len(text) > ESCAPED_MAX:
         raise ValueError(f"it is longer than {ESCAPED_MAX} characters")
+    if other := _NOT_ASCII_TEXT.search(text):
+        raise ValueError(
+            rf"{other[0]!r} is not printable ASCII: write each such byte as \xNN, and use single "
+            "quotes, because YAML converts escapes in double quotes to characters"
+        )
     result = bytearray()
     position = 0
     for match in _ESCAPE.finditer(text):
@@ -131,7 +142,7 @@ def unescaped(text: str) -> bytes:
         if escape not in _NAMED_ESCAPES and len(escape) < 3:
             raise ValueError(rf"\{escape} is not a valid escape: write \r \n \t \0 \\ or \xNN")
         result += text[position : match.start()].encode()
-        result += _NAMED_ESCAPES.get(escape) or bytes.fromhex(escape[1:])
+        result += _NAMED_ESCAPES[escape] if escape in _NAMED_ESCAPES else bytes.fromhex(escape[1:])
         position = match.end()
     return bytes(result) + text[position:].encode()
 

@@ -17,6 +17,7 @@ from gslb.health.checks.tls import TlsCheck
 from gslb.health.probing.probes import ProbeTarget
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import ServerTls
+from tests.support.config.config_files import changed, loaded, problems
 from tests.support.dns.dns_server import DnsServer
 from tests.support.health.probe_runner import running, until
 from tests.support.services.redis_server import RedisServer
@@ -117,18 +118,31 @@ def test_a_greeting_without_send_is_refused():
         ("a", b"a"),
         (r"\r\n\t\0\\", b"\r\n\t\0\\"),
         (r"\x00\xfFz", b"\x00\xffz"),
-        ("ü", "ü".encode()),
+        ("a\r\n", b"a\r\n"),
+        ("a\\\nb", b"ab"),
     ],
 )
 def test_escapes(text, meant):
     assert unescaped(text) == meant
 
 
-@pytest.mark.parametrize("text", [r"\q", r"\x1", "\\", r"\xzz", "x" * 2000])
+@pytest.mark.parametrize("text", [r"\q", r"\x1", "\\", r"\xzz", "x" * 2000, "ü"])
 def test_tcp_check_rejects_bad_escapes_and_overlong_text(text):
     for word in ("send", "expect"):
         with pytest.raises(ValueError, match=word):
             TcpCheck(**{word: text})
+
+
+@pytest.mark.parametrize("value", [r"\x80", r"\0\x5cn"])
+def test_binary_data_needs_single_quotes(tmp_path, value):
+    def files(quote):
+        check = f"type: tcp, send: {quote}{value}{quote}"
+        return {"west.yaml": changed("west.yaml", "type: http, path: /health", check)}
+
+    [problem] = problems(tmp_path, files('"'))
+    assert "use single quotes" in str(problem)
+    health = loaded(tmp_path, files("'")).balancers["west"].pools["web"].health
+    assert health.check.request().send in {b"\x80", b"\0\x5cn"}
 
 
 # Dns
