@@ -241,15 +241,6 @@ class Listener:
             raise ValueError(
                 "a listener with TLS can't redirect to HTTPS: remove redirect_to_https, or tls"
             )
-        if self.pool and (self.tls is not None or self.redirect):
-            raise ValueError(
-                "a TCP listener forwards connections unchanged: remove tls and redirect_to_https, "
-                "or tcp"
-            )
-        if self.pool and self.http2:
-            raise ValueError(
-                "a TCP listener forwards connections unchanged, also those of HTTP/2: remove http2"
-            )
 
     @property
     def scheme(self) -> bytes:

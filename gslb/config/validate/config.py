@@ -27,6 +27,7 @@ from gslb.config.validate.acme import check_acme
 from gslb.config.validate.restrictions import check_restrictions, check_secondaries
 from gslb.config.validate.routes import check_routes, parts_with_access_rules
 from gslb.config.validate.services import check_services
+from gslb.config.validate.tcp_settings import check_tcp_settings
 from gslb.config.validate.urls import has_front_door
 from gslb.config.validate.zones import check_aliases, check_zones, path_of
 from gslb.health.services.reports import CHECKS_MAX
@@ -307,6 +308,7 @@ def _check_balancer(
 
     _check_tcp(document, balancer, pools)
     check_routes(document, balancer, pools, aliases)
+    check_tcp_settings(document, balancer)
 
 
 def _check_tcp(document: Document, balancer: BalancerSection, pools: frozenset[str]) -> None:
@@ -316,15 +318,6 @@ def _check_tcp(document: Document, balancer: BalancerSection, pools: frozenset[s
             continue
         if listen.pool not in pools:
             document.add_at(path, f"there is no pool {listen.pool!r}", suggest(listen.pool, pools))
-        elif listen.pool in balancer.pools and balancer.pools[listen.pool].tls is not None:
-            message = (
-                f"a TCP listener forwards connections unchanged, but the pool {listen.pool} has tls"
-            )
-            document.add_at(
-                path,
-                message,
-                "remove the pool's tls: clients speak TLS with the servers themselves",
-            )
 
     routed = {name for route in balancer.routes for name in route.pool_names}
     tcp_only = {listen.pool for listen in balancer.listen} - routed

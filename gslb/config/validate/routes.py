@@ -32,7 +32,7 @@ def check_routes(
         remedy = f"write which pool serves what: routes: [{{match: {{}}, pool: {min(pools)}}}]"
         document.add_at(_ROUTES, f"{len(pools)} pools, but no routes", remedy)
     for index, route in enumerate(balancer.routes):
-        for path, name in _pools_named(route):
+        for path, name in pools_named(route):
             if name not in pools:
                 document.add_at(
                     (*_ROUTES, index, *path), f"there is no pool {name!r}", suggest(name, pools)
@@ -59,7 +59,8 @@ def check_routes(
     _check_reachability(document, balancer, aliases)
 
 
-def _pools_named(route: RouteSection) -> Iterator[tuple[KeyPath, str]]:
+def pools_named(route: RouteSection) -> Iterator[tuple[KeyPath, str]]:
+    """Yield each pool that a route sends requests to, with the path of its name."""
     if route.pool is not None:
         yield ("pool",), route.pool
     for name in route.pools or {}:

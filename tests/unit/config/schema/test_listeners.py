@@ -159,11 +159,6 @@ def test_what_a_reload_can_change(tmp_path):
             "is not a network",
             "10.0.0.0/8",
         ),
-        (
-            '{address: "127.0.0.1:1", tcp: web, http2: true}',
-            "forwards connections unchanged",
-            "remove http2",
-        ),
         ('"unix:"', "is not a Unix socket", "unix:/run/gslb/http.sock"),
         (f'"unix:/{"x" * 120}"', "is not a Unix socket", "107 bytes"),
         ('{address: "unix:/run/a", mode: "999"}', "is not a file mode", '"660"'),
