@@ -319,16 +319,6 @@ def _check_tcp(document: Document, balancer: BalancerSection, pools: frozenset[s
         if listen.pool not in pools:
             document.add_at(path, f"there is no pool {listen.pool!r}", suggest(listen.pool, pools))
 
-    routed = {name for route in balancer.routes for name in route.pool_names}
-    tcp_only = {listen.pool for listen in balancer.listen} - routed
-    for name, pool in balancer.pools.items():
-        if pool.single_active and name not in tcp_only:
-            document.add_at(
-                ("balancer", "pools", name, "single_active"),
-                "single_active is for pools that only TCP listeners use",
-                "for HTTP, give each server another priority",
-            )
-
     # TCP listeners alone aren't enough, because the region's probes need HTTP.
     if balancer.listen and all(listen.pool for listen in balancer.listen):
         message = "no listener speaks HTTP, but edges and load balancers check this region by HTTP"

@@ -39,7 +39,7 @@ LISTENER: Table = {
 
 POOL: Table = {
     **_apply("discover", "role", "close_on_down", "restart_timeout", "proxy_protocol"),
-    **_apply("panic_threshold", "panic", "slow_start", "scaling"),
+    **_apply("panic_threshold", "panic", "slow_start", "scaling", "single_active"),
     "algorithm": APPLIES,  # but see `_check_hash_key`
     "servers": _apply("id", "host", "port", "weight", "max_connections", "priority"),
     "health": {
@@ -70,7 +70,7 @@ POOL: Table = {
     "connections": f"each client has its own connection to a server, and {_ONLY_TUNNEL}",
 }
 
-# Connections that wait for a primary are in the queue.
+# Connections that wait for a primary, or for the single active server, are in the queue.
 _PRIMARY_POOL: Table = {
     **POOL,
     "queue": {"size": APPLIES, "timeout": "the balancer's timeouts.primary limits the wait"},
@@ -93,8 +93,13 @@ def check_tcp_settings(document: Document, balancer: BalancerSection) -> None:
             # It would seem to encrypt the TCP connections, too.
             _check_keys(document, path, {"tls": "give the TCP listener a pool of its own"})
         elif name in forwarded:
-            _check_keys(document, path, _PRIMARY_POOL if pool.role and pool.queue else POOL)
+            waits = (pool.role or pool.single_active) and pool.queue
+            _check_keys(document, path, _PRIMARY_POOL if waits else POOL)
             _check_hash_key(document, path, pool)
+        if pool.single_active and (name in routed or name not in forwarded):
+            message = "single_active is for pools that only TCP listeners use"
+            remedy = "for HTTP, give each server another priority"
+            document.add_at((*path, "single_active"), message, remedy)
 
 
 def _check_keys(document: Document, path: KeyPath, table: Table) -> None:
