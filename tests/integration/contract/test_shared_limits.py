@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import replace
 
 import pytest
+import uvloop
 from redis import Redis
 
 from gslb.balancer.limits.rate import Usage
@@ -44,7 +44,7 @@ def add(server, client):
             await redis.close()
         return round(total)
 
-    return lambda *arguments, **options: asyncio.run(exchange(*arguments, **options))
+    return lambda *arguments, **options: uvloop.run(exchange(*arguments, **options))
 
 
 @BOTH

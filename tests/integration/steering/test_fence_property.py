@@ -4,7 +4,6 @@ Each example is a random configuration that the real loader accepts, and a serie
 fence of a client comes from the generated files, not from the code under test.
 """
 
-import asyncio
 import json
 import tempfile
 from dataclasses import replace
@@ -15,6 +14,7 @@ from types import SimpleNamespace
 import dns.message
 import dns.rcode
 import pytest
+import uvloop
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -304,4 +304,4 @@ async def check_cluster(random, cluster):
 @given(st.randoms(use_true_random=True))
 def test_no_faults_and_overrides_send_a_fenced_client_outside(random):
     with tempfile.TemporaryDirectory() as folder:
-        asyncio.run(check_cluster(random, Cluster(random, Path(folder))))
+        uvloop.run(check_cluster(random, Cluster(random, Path(folder))))

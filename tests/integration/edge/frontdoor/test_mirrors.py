@@ -5,6 +5,7 @@ import re
 import time
 
 import pytest
+import uvloop
 
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
@@ -75,7 +76,7 @@ def redirect(request):
             door.close()
         return head.partition("Location: ")[2].partition("\r")[0] or int(head.split()[1])
 
-    return lambda plan, scheme=b"https", target="/f": asyncio.run(send(plan, scheme, target))
+    return lambda plan, scheme=b"https", target="/f": uvloop.run(send(plan, scheme, target))
 
 
 @pytest.mark.parametrize(
