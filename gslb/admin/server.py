@@ -31,6 +31,7 @@ from gslb.admin.handlers import Handler
 from gslb.balancer.own_address import is_loopback
 from gslb.common.fair_share import Evictable, eviction_order
 from gslb.common.limit_log import LimitLog
+from gslb.common.socket_watch import SocketWatch
 from gslb.http.client_address import NOBODY, client_of, parse_address
 from gslb.http.listeners.acceptor import ListeningSocket
 from gslb.http.listeners.client_connections import ClientConnections
@@ -363,7 +364,7 @@ class _FirstByteWaiter:
         self._callback = callback
         self.waits_since = time.monotonic()
         self._loop = asyncio.get_running_loop()
-        self._loop.add_reader(sock, self._peek)
+        self._watch = SocketWatch(self._loop, sock.fileno(), self._peek)
         self._timer = self._loop.call_later(IDLE_MAX_S, self._finish, b"")
 
     def _peek(self) -> None:
@@ -380,7 +381,7 @@ class _FirstByteWaiter:
 
     def _stop(self) -> None:
         self._timer.cancel()
-        self._loop.remove_reader(self.sock)
+        self._watch.cancel()
 
     def abort(self) -> None:
         """Close the connection without calling back. ClientConnections uses this to evict it."""

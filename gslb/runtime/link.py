@@ -19,6 +19,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from gslb.common.socket_watch import SocketWatch
 from gslb.common.tasks import current_tasks
 from gslb.runtime.messages import FailedTasks, Message
 from gslb.runtime.sealed_memory import SealedMemory
@@ -88,7 +89,8 @@ class Link:
         self._waiting_bytes = 0
         self._unread_files = 0
         self._loop = asyncio.get_running_loop()
-        self._loop.add_reader(sock.fileno(), self._read)
+        self._reader = SocketWatch(self._loop, sock.fileno(), self._read)
+        self._writer: SocketWatch | None = None
 
     def send(self, message: Message | Packet) -> bool:
         """Send a message, or queue it if the socket is full. This never blocks.
@@ -108,7 +110,9 @@ class Link:
         if not self._waiting and self._write(self._sock, packet):
             return True
         if not self._waiting:
-            self._loop.add_writer(self._sock.fileno(), self._write_waiting)
+            self._writer = SocketWatch(
+                self._loop, self._sock.fileno(), self._write_waiting, writable=True
+            )
         self._waiting.append(packet)
         self._waiting_bytes += len(packet.content)
         return True
@@ -145,8 +149,8 @@ class Link:
             if not self._write(self._sock, self._waiting[0]):
                 return
             self._waiting_bytes -= len(self._waiting.popleft().content)
-        if self._sock is not None:
-            self._loop.remove_writer(self._sock.fileno())
+        if self._writer is not None:
+            self._writer.cancel()
 
     def _read(self) -> None:
         for _ in range(PACKETS_PER_TURN_MAX):
@@ -181,8 +185,9 @@ class Link:
         sock = self._sock
         self._sock = None
         if sock is not None:
-            self._loop.remove_reader(sock.fileno())
-            self._loop.remove_writer(sock.fileno())
+            self._reader.cancel()
+            if self._writer is not None:
+                self._writer.cancel()
             sock.close()
             self._waiting.clear()
 
@@ -207,11 +212,11 @@ def watch_channel(
             # The supervisor has restarted in place before it read all of our packets.
             data = b""
         if not data:
-            loop.remove_reader(channel.fileno())
+            watch.cancel()
             return
         on_packet(data, [socket.socket(fileno=descriptor) for descriptor in descriptors])
 
-    loop.add_reader(channel.fileno(), readable)
+    watch = SocketWatch(loop, channel.fileno(), readable)
 
 
 def request_link(channel: socket.socket) -> None:

@@ -33,6 +33,7 @@ from typing import Protocol, cast
 
 from gslb.common.limit_log import LimitLog
 from gslb.common.request_logs.request_log import RequestLog
+from gslb.common.socket_watch import SocketWatch
 from gslb.common.tasks import keep_running
 from gslb.edge.dns import speedups
 from gslb.edge.dns.connection_set import ConnectionSet
@@ -203,10 +204,11 @@ class UdpServer:
         self._drops = self._queue_state()[2]
 
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._watch: SocketWatch  # while there is a loop
 
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        loop.add_reader(self._sock.fileno(), self._drain)
+        self._watch = SocketWatch(loop, self._sock.fileno(), self._drain)
 
     def log_to(self, query_log: RequestLog[QueryLines, QueryRecord] | None) -> None:
         """Start, change or stop the query log."""
@@ -222,7 +224,7 @@ class UdpServer:
 
     def _stop(self) -> None:
         if self._loop is not None:
-            self._loop.remove_reader(self._sock)
+            self._watch.cancel()
             self._loop = None
 
     def _drain(self) -> None:

@@ -7,6 +7,8 @@ import socket
 import time
 from collections.abc import Callable
 
+from gslb.common.socket_watch import SocketWatch
+
 ACCEPTS_MAX = 64  # connections that are accepted in one callback, by default
 RETRY_S = 0.1  # the pause after an accept that failed because no file descriptor was free
 LONG_TURN_S = 0.002  # after a turn of this length, more connections may be waiting
@@ -114,16 +116,16 @@ class ListeningSocket:
 
     def _read(self) -> None:
         if self._open:
-            self._loop.add_reader(self._sock.fileno(), self._accept)
+            self._watch = SocketWatch(self._loop, self._sock.fileno(), self._accept)
 
     def close(self) -> None:
         if self._open:
             self._open = False
-            self._loop.remove_reader(self._sock.fileno())
+            self._watch.cancel()
             self._sock.close()
 
     def _accept(self) -> None:
         if accept_waiting(self._sock, self._on_socket, self._accepts_max) is None:
             # Retrying at once would be a busy loop.
-            self._loop.remove_reader(self._sock.fileno())
+            self._watch.cancel()
             self._loop.call_later(RETRY_S, self._read)

@@ -14,6 +14,7 @@ import time
 from collections.abc import Iterable
 
 from gslb.common.limit_log import LimitLog
+from gslb.common.socket_watch import SocketWatch
 from gslb.errors import HttpError
 from gslb.http.client_address import NOBODY, is_trusted, parse_address, parse_networks
 from gslb.http.listeners.acceptor import ListeningSocket, OnSocket
@@ -82,7 +83,7 @@ class ProxyProtocolAcceptor:
 class _Pending:
     """A connection whose header is being read. `peer` is the address of the proxy."""
 
-    __slots__ = ("_acceptor", "_header", "_loop", "_peer", "_sock", "_timer", "waits_since")
+    __slots__ = ("_acceptor", "_header", "_peer", "_sock", "_timer", "_watch", "waits_since")
 
     def __init__(self, acceptor: ProxyProtocolAcceptor, sock: socket.socket, peer: str) -> None:
         self._acceptor = acceptor
@@ -90,11 +91,11 @@ class _Pending:
         self._peer = peer
         self._header = ProxyHeader()
         self.waits_since = time.monotonic()
-        self._loop = asyncio.get_running_loop()
-        self._timer = self._loop.call_later(
+        loop = asyncio.get_running_loop()
+        self._timer = loop.call_later(
             acceptor.head_s, self._fail, "no PROXY header arrived within timeouts.head"
         )
-        self._loop.add_reader(sock.fileno(), self._readable)
+        self._watch = SocketWatch(loop, sock.fileno(), self._readable)
 
     def _readable(self) -> None:
         try:
@@ -126,7 +127,7 @@ class _Pending:
         """Hand over the socket, or close it if there is no header (`ends` is None)."""
         acceptor = self._acceptor
         self._timer.cancel()
-        self._loop.remove_reader(self._sock.fileno())
+        self._watch.cancel()
         acceptor.clients.remove(self)
         if ends is None:
             self._sock.close()

@@ -13,6 +13,7 @@ from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.regions.local_service import is_held_as_a_whole, must_all_clients_leave
 from gslb.balancer.proxy.reports.channel import ControlChannel
 from gslb.balancer.proxy.tcp.forwarder import Forwarder
+from gslb.common.socket_watch import SocketWatch
 from gslb.common.telemetry import Counters
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import Plan, World
@@ -53,6 +54,7 @@ class RegionPlane(DataPlane):
         self._plan: Plan | None = None
         self._proxy: Proxy | None = None
         self._forwarder: Forwarder | None = None
+        self._wakeups: SocketWatch | None = None
         self._listeners = Listeners(context, index)
         self._geo = GeoLocator(row.title)
         self._keys = TlsSecrets()
@@ -78,7 +80,9 @@ class RegionPlane(DataPlane):
                 control=self._control_channel(),
                 keys=self._keys,
             )
-            asyncio.get_running_loop().add_reader(self._row.event, self._on_wakeup)
+            self._wakeups = SocketWatch(
+                asyncio.get_running_loop(), self._row.event, self._on_wakeup
+            )
             proxy.swap(world)
             # This must precede the first request: fences don't apply to clients without a location.
             self._update_locator(proxy, world.plan)
@@ -172,7 +176,8 @@ class RegionPlane(DataPlane):
         return self._forwarder.internal_connections if self._forwarder is not None else {}
 
     def close(self) -> None:
-        asyncio.get_running_loop().remove_reader(self._row.event)
+        if self._wakeups is not None:
+            self._wakeups.cancel()
         self._listeners.close()
         if self._forwarder is not None:
             self._forwarder.close()

@@ -188,6 +188,12 @@ def repeats_late(function: Function) -> bool:
     return bool(again) and again[0] > function.body[-1].lineno - 1 and len(function.body) > 2
 
 
+def test_sockets_are_watched_in_one_place() -> None:
+    """After an error on a socket, uvloop drops the callbacks of `add_reader` and `add_writer`."""
+    watchers = [m for m in MODULES if re.search(r"\.add_(reader|writer)\b", (ROOT / m).read_text())]
+    assert watchers == ["gslb/common/socket_watch.py"]
+
+
 def test_a_timer_that_repeats_itself_starts_again_before_its_work() -> None:
     timed = [name for name in MODULES if "call_" in source(name)]
     late = {

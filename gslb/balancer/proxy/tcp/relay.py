@@ -18,6 +18,8 @@ import socket
 import struct
 from collections.abc import Callable
 
+from gslb.common.socket_watch import SocketWatch
+
 READ_BYTES_MAX = 65_536
 BULK_AFTER = 8  # after this many full buffers in a row, a pipe is used
 PIPE_BYTES = 262_144
@@ -44,6 +46,7 @@ class RelayDirection:
         "_relay",
         "_sink",
         "_source",
+        "_watch",
         "bytes_moved",
         "ended",
     )
@@ -59,7 +62,7 @@ class RelayDirection:
         self._full_reads = 0  # reads in a row that filled the buffer
         self.ended = False  # the source has sent its EOF, and the sink has all data
         self.bytes_moved = 0  # since the session last counted them
-        self._loop.add_reader(source.fileno(), self._on_readable)
+        self._watch = SocketWatch(self._loop, source.fileno(), self._on_readable)
 
     # From the source
 
@@ -141,8 +144,8 @@ class RelayDirection:
     # To a sink that is full
 
     def _wait_for_sink(self) -> None:
-        self._loop.remove_reader(self._source.fileno())
-        self._loop.add_writer(self._sink.fileno(), self._on_writable)
+        self._watch.cancel()
+        self._watch = SocketWatch(self._loop, self._sink.fileno(), self._on_writable, writable=True)
 
     def _on_writable(self) -> None:
         self._relay.active = True
@@ -158,14 +161,14 @@ class RelayDirection:
             self._relay.abort()
             raise
         if not self._pending and not self._piped_bytes:
-            self._loop.remove_writer(self._sink.fileno())
-            self._loop.add_reader(self._source.fileno(), self._on_readable)
+            self._watch.cancel()
+            self._watch = SocketWatch(self._loop, self._source.fileno(), self._on_readable)
 
     # Closing
 
     def _forward_eof(self) -> None:
         """Pass the source's EOF on. Nothing is pending, or the source would not be read."""
-        self._loop.remove_reader(self._source.fileno())
+        self._watch.cancel()
         self.ended = True
         with contextlib.suppress(OSError):  # the sink is closed, too
             self._sink.shutdown(socket.SHUT_WR)
@@ -173,8 +176,7 @@ class RelayDirection:
 
     def close(self) -> None:
         """Free everything but the sockets."""
-        self._loop.remove_reader(self._source.fileno())
-        self._loop.remove_writer(self._sink.fileno())
+        self._watch.cancel()
         if self._pipe is not None:
             for descriptor in self._pipe:
                 os.close(descriptor)
