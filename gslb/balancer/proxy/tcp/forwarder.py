@@ -482,6 +482,7 @@ class TcpSession:
                 timeout.reschedule(0)
             return
 
+        relay.sweep(now)
         self._count_bytes(relay)
         if self._server is not None and is_down:
             self._pool.log_closing(self._server)

@@ -5,6 +5,9 @@ buffer. A direction that often fills the read buffer gets a pipe; from then on i
 copied into this process. If one side doesn't read, the other is not read (backpressure). If one
 side stops sending, the other may continue (half-close). There are no Tasks and no transports, only
 callbacks of the event loop on sockets.
+
+A reset is passed on as a reset, but only after the bytes before it, which often say why the peer
+has left. Our own reset would discard what the kernel hasn't delivered yet.
 """
 
 from __future__ import annotations
@@ -12,10 +15,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import fcntl
+import math
 import os
 import resource
 import socket
 import struct
+import sys
+import termios
 from collections.abc import Callable
 
 from gslb.common.socket_watch import SocketWatch
@@ -25,6 +31,8 @@ BULK_AFTER = 8  # after this many full buffers in a row, a pipe is used
 PIPE_BYTES = 262_144
 # Pipes use only the first eighth of the descriptors, so that they take none from clients.
 PIPES_SHARE = 8
+# After one side's reset, the other side is reset too if it takes none of the last bytes for this long.
+RESET_LINGER_S = 5.0
 _SPLICE_FLAGS = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
 _LINGER_RESET = struct.pack("ii", 1, 0)  # struct linger: on, 0 s
 _F_SETPIPE_SZ = 1031  # not every build of Python has this constant of fcntl
@@ -49,6 +57,7 @@ class RelayDirection:
         "_watch",
         "bytes_moved",
         "ended",
+        "is_reading",
     )
 
     def __init__(self, relay: Relay, source: socket.socket, sink: socket.socket) -> None:
@@ -60,7 +69,8 @@ class RelayDirection:
         self._pipe: tuple[int, int] | None = None
         self._piped_bytes = 0  # bytes in the pipe
         self._full_reads = 0  # reads in a row that filled the buffer
-        self.ended = False  # the source has sent its EOF, and the sink has all data
+        self.ended = False  # the sink has all data of the source, or can't take any more
+        self.is_reading = True
         self.bytes_moved = 0  # since the session last counted them
         self._watch = SocketWatch(self._loop, source.fileno(), self._on_readable)
 
@@ -75,14 +85,15 @@ class RelayDirection:
                 return
             data = self._source.recv(READ_BYTES_MAX)
             if not data:
-                self._forward_eof()
+                self._forward_end()
                 return
             self.bytes_moved += len(data)
             sent = self._send(data)
         except (BlockingIOError, InterruptedError):
             return
         except OSError:
-            relay.abort()
+            relay.on_reset(self._source)
+            self._forward_end()
             return
         except Exception:
             relay.abort()  # data may be lost; the event loop logs the exception
@@ -101,6 +112,9 @@ class RelayDirection:
         try:
             return self._sink.send(data)
         except (BlockingIOError, InterruptedError):
+            return 0
+        except OSError:
+            self._relay.on_reset(self._sink)
             return 0
 
     def _open_pipe(self) -> None:
@@ -126,7 +140,7 @@ class RelayDirection:
         """
         count = os.splice(self._source.fileno(), pipe[1], PIPE_BYTES, flags=_SPLICE_FLAGS)
         if not count:
-            self._forward_eof()
+            self._forward_end()
             return
         self.bytes_moved += count
         self._piped_bytes += count
@@ -135,15 +149,22 @@ class RelayDirection:
             self._wait_for_sink()
 
     def _drain_pipe(self, pipe: tuple[int, int]) -> None:
-        with contextlib.suppress(BlockingIOError):
+        try:
             while self._piped_bytes:
                 self._piped_bytes -= os.splice(
                     pipe[0], self._sink.fileno(), self._piped_bytes, flags=_SPLICE_FLAGS
                 )
+        except BlockingIOError:
+            pass
+        except OSError:
+            self._relay.on_reset(self._sink)
 
     # To a sink that is full
 
     def _wait_for_sink(self) -> None:
+        if self.ended:  # the sink was reset
+            return
+        self.is_reading = False
         self._watch.cancel()
         self._watch = SocketWatch(self._loop, self._sink.fileno(), self._on_writable, writable=True)
 
@@ -154,28 +175,29 @@ class RelayDirection:
                 self._pending = self._pending[self._send(self._pending) :]
             elif self._pipe is not None:
                 self._drain_pipe(self._pipe)
-        except OSError:
-            self._relay.abort()
-            return
         except Exception:
             self._relay.abort()
             raise
         if not self._pending and not self._piped_bytes:
+            self.is_reading = True
             self._watch.cancel()
             self._watch = SocketWatch(self._loop, self._source.fileno(), self._on_readable)
 
     # Closing
 
-    def _forward_eof(self) -> None:
-        """Pass the source's EOF on. Nothing is pending, or the source would not be read."""
-        self._watch.cancel()
-        self.ended = True
-        with contextlib.suppress(OSError):  # the sink is closed, too
-            self._sink.shutdown(socket.SHUT_WR)
-        self._relay.half_ended()
+    def _forward_end(self) -> None:
+        """Pass the source's end on. Nothing is pending, or the source would not be read."""
+        self.close()
+        # The kernel reports a reset only once. If a write has found it, the last read looks like EOF.
+        if self._relay.reset_by is None:
+            with contextlib.suppress(OSError):  # the sink is closed, too
+                self._sink.shutdown(socket.SHUT_WR)
+        self._relay.close_if_done()
 
     def close(self) -> None:
-        """Free everything but the sockets."""
+        """Stop copying, and free everything but the sockets."""
+        self.ended = True
+        self.is_reading = False
         self._watch.cancel()
         if self._pipe is not None:
             for descriptor in self._pipe:
@@ -195,7 +217,19 @@ class Relay:
         on_end: Called once, after both sockets are closed.
     """
 
-    __slots__ = ("_closed", "_on_end", "active", "client", "loop", "received", "sent", "server")
+    __slots__ = (
+        "_closed",
+        "_linger_ends",
+        "_on_end",
+        "_undelivered",
+        "active",
+        "client",
+        "loop",
+        "received",
+        "reset_by",
+        "sent",
+        "server",
+    )
 
     def __init__(
         self,
@@ -210,13 +244,51 @@ class Relay:
         self._on_end = on_end
         self.active = True  # bytes were moved since the last sweep
         self._closed = False
+        self.reset_by: socket.socket | None = None  # the first socket that had an error
+        self._undelivered = -1  # at the last sweep since then
+        self._linger_ends = math.inf
         self.received = RelayDirection(self, client, server)
         self.sent = RelayDirection(self, server, client)
 
-    def half_ended(self) -> None:
-        """Close the relay if both directions have ended."""
-        if self.received.ended and self.sent.ended:
+    def on_reset(self, sock: socket.socket) -> None:
+        """Stop writing to a socket that has an error. What it has received is still passed on."""
+        if self.reset_by not in (None, sock):
+            self.abort()  # nobody is left to read anything
+            return
+        self.reset_by = sock
+        (self.sent if sock is self.client else self.received).close()
+        self.close_if_done()
+
+    def close_if_done(self) -> None:
+        """Close the relay if both directions have ended, and a reset would discard nothing."""
+        if self._closed or not (self.received.ended and self.sent.ended):
+            return
+        if self.reset_by is None:
             self._close()
+        elif not self._undelivered_bytes():
+            self.abort()
+
+    def sweep(self, now: float) -> None:
+        """Find a reset on a socket that isn't being read, and pass on one that had to wait."""
+        for sock, direction in ((self.client, self.received), (self.server, self.sent)):
+            is_unwatched = not (direction.is_reading or self._closed)
+            if is_unwatched and sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+                self.on_reset(sock)
+        if self.reset_by is None or self._closed:
+            return
+
+        undelivered = self._undelivered_bytes()
+        if self.active or undelivered != self._undelivered:
+            self._undelivered = undelivered
+            self._linger_ends = now + RESET_LINGER_S
+        if now > self._linger_ends:
+            self.abort()
+        self.close_if_done()
+
+    def _undelivered_bytes(self) -> int:
+        """Return how many bytes the side that wasn't reset has yet to acknowledge (SIOCOUTQ)."""
+        sock = self.server if self.reset_by is self.client else self.client
+        return int.from_bytes(fcntl.ioctl(sock, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
 
     def abort(self) -> None:
         """Close both sockets with a RST, so that neither side takes this for a normal end."""
