@@ -142,10 +142,10 @@ class SocketReader:
         """Return the data that arrived before a write error. Call this in `connection_lost`.
 
         A server may refuse a request and close the connection while the body is being sent. uvloop
-        then stops reading. With TLS, this returns b"".
+        then stops reading. With TLS, and for an HTTP/2 stream, this returns b"".
         """
         sock = open_socket(self.transport)
-        if sock is None or self.transport.get_extra_info("ssl_object") is not None:
+        if sock is None or any(map(self.transport.get_extra_info, ("ssl_object", "http2"))):
             return b""
         with contextlib.suppress(OSError):
             return os.read(sock.fileno(), UNREAD_BYTES_MAX)

@@ -18,7 +18,7 @@ from typing import Protocol
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.servers.upstream import Upstream
 from gslb.http.scheduler import LARGE_READ_BYTES
-from gslb.http.socket_reader import LONG_READ_BYTES, SLOW_SINK, SocketReader
+from gslb.http.socket_reader import LONG_READ_BYTES, SLOW_SINK, CloseTimeout, SocketReader
 from gslb.http.websocket import CLOSE, frame_end, frames_end
 
 # The connections of a tunnel that was asked to leave are closed within this time.
@@ -101,7 +101,11 @@ class Tunnel:
 
     def lost(self, end: TunnelEnd) -> None:
         """Flush and close the other end, after `end` has closed."""
-        end.other.transport.close()
+        other = end.other.transport
+        # Without a timeout, a peer that is blocked in a write would never learn of the end.
+        if not other.is_closing() and other.get_write_buffer_size():
+            CloseTimeout(other)
+        other.close()
         self._open_ends -= 1
         if not self._open_ends:
             self.client.tunnel_ended(self.upstream)
@@ -199,7 +203,9 @@ class TunnelEnd(asyncio.Protocol):
         return True
 
     def connection_lost(self, exc: Exception | None) -> None:
-        del exc
+        # A write may find a reset before the peer's last bytes were read, such as a close frame.
+        if exc and not self.other.transport.is_closing() and (late := self.reader.unread()):
+            self.data_received(late)
         self.tunnel.lost(self)
 
 
