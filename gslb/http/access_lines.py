@@ -36,6 +36,8 @@ FIELDS = {
     "retry_seconds": kinds.SECONDS,
     "region_retry": kinds.TEXT,
 }
+# The lines of TCP connections also have these. In those of requests, they are empty.
+TCP_FIELDS = {"bytes_received": kinds.INTEGER}
 # These fields are other names of variables. They make a request search its head, so the format
 # `json` doesn't have them.
 HEADER_FIELDS = {"user_agent": "header:user-agent", "referer": "header:referer"}
@@ -57,10 +59,21 @@ class Details(NamedTuple):
     variables: Sequence[bytes] = ()  # see `AccessLines.with_variables`
 
 
+class TcpDetails(NamedTuple):
+    """Takes the place of `Details` in the record of a TCP connection."""
+
+    reason: str  # how it has ended
+    tries: int
+    bytes_received: int
+
+
 # One request and its response. It is a plain tuple, because one is created for each request.
 AccessRecord = tuple[
     float,  # when it ended, as Unix time
-    int | Details | None,  # the request's number, its details, or None for a plain redirect
+    int
+    | Details
+    | TcpDetails
+    | None,  # the request's number, its details, or None for a plain redirect
     bytes,  # the client's address
     bytes,  # the method
     str,  # the Host field
@@ -95,23 +108,25 @@ class AccessLines:
     """
 
     def __init__(self, template: str, id_prefix: bytes = b"") -> None:
+        is_json = template in (kinds.JSON, JSON_EXTENDED)
+        tcp_template = json_template(FIELDS | TCP_FIELDS) if is_json else template
         if template == kinds.JSON:
             template = json_template(FIELDS)
         elif template == JSON_EXTENDED:
             template = json_template(FIELDS | dict.fromkeys(HEADER_FIELDS, kinds.TEXT))
 
         used = template_fields(template)
-        variables = sorted(used - FIELDS.keys())
+        variables = sorted(used - FIELDS.keys() - TCP_FIELDS.keys())
         try:
             self._lookups = [compile_variable(HEADER_FIELDS.get(name, name)) for name in variables]
         except UnknownVariable as error:
-            known = ", ".join(dict.fromkeys((*FIELDS, *HEADER_FIELDS, *VARIABLES)))
+            known = ", ".join(dict.fromkeys((*FIELDS, *TCP_FIELDS, *HEADER_FIELDS, *VARIABLES)))
             raise ValueError(f"{error}; use one of {known}") from None
         self.has_variables = bool(variables)
         self._variables_bytes_max = CLIENT_BYTES_MAX - (VALUE_BYTES_MAX if "target" in used else 0)
 
         plain = {**FIELDS, "reason": "", "retry_seconds": "0", "region_retry": ""}
-        plain |= dict.fromkeys(variables, "")
+        plain |= dict.fromkeys((*variables, *TCP_FIELDS), "")
         served = plain | {"request_id": id_prefix.decode("ascii") + kinds.HEXADECIMAL, "tries": "1"}
         redirected = plain | {"request_id": kinds.EMPTY, "tries": "0"}
         # The format of a record without `Details` depends on what it has in their place.
@@ -119,7 +134,10 @@ class AccessLines:
             int: LineFormat(template, served),
             NoneType: LineFormat(template, redirected),
         }
-        self._detailed_format = LineFormat(template, FIELDS | dict.fromkeys(variables, kinds.TEXT))
+        detailed = FIELDS | dict.fromkeys(variables, kinds.TEXT) | dict.fromkeys(TCP_FIELDS, "")
+        self._detailed_format = LineFormat(template, detailed)
+        tcp = plain | {"request_id": "", "reason": kinds.TEXT} | TCP_FIELDS
+        self._tcp_format = LineFormat(tcp_template, tcp)
         self.width = self._plain_formats[int].width
 
     def with_variables(self, details: Details, request: RequestVariables) -> Details:
@@ -143,7 +161,7 @@ class AccessLines:
             values[column :: self.width] = map(str.encode, values[column :: self.width])
         values[:: self.width] = _format_times(values[:: self.width])
         kind, *other_kinds = set(map(type, values[_DETAILS :: self.width]))
-        if other_kinds or kind is Details:
+        if other_kinds or kind not in self._plain_formats:
             return self._format_mixed(values)
         return self._plain_formats[kind](values)
 
@@ -155,6 +173,9 @@ class AccessLines:
             if kind is Details:
                 expanded = [value for record in group for value in self._expand(*record)]
                 texts.append(self._detailed_format(expanded))
+            elif kind is TcpDetails:
+                for time, (reason, *counts), *others in group:
+                    texts.append(self._tcp_format((time, *others, reason.encode(), *counts)))
             else:
                 texts.append(self._plain_formats[kind]([*chain.from_iterable(group)]))
         return b"".join(texts)

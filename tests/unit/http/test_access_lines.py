@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.http.access_lines import FIELDS, AccessLines, Details
+from gslb.http.access_lines import FIELDS, AccessLines, Details, TcpDetails
 from gslb.http.request import Request
 from gslb.http.variables import RequestVariables
 
@@ -194,3 +194,13 @@ def test_many_long_variables_fit_into_a_pipe_and_leave_room_for_a_short_one():
     (line,) = formatted(lines, (AT, details, *with_target(b"/" * 8000)[2:]))
     assert len(line) < 4096
     assert line.endswith(b"x short\n")
+
+
+def test_tcp_connections_and_requests_share_a_template():
+    lines = AccessLines("{method} {bytes} [{bytes_received}] [{reason}] [{user_agent}]")
+    connection = (AT, TcpDetails("client_reset", 1, 56), RECORD[2], b"TCP", *RECORD[4:])
+    assert formatted(lines, RECORD, connection, with_details(Details(variables=[b"curl"]))) == [
+        b"GET 1234 [] [] []\n",
+        b"TCP 1234 [56] [client_reset] []\n",
+        b"GET 1234 [] [] [curl]\n",
+    ]

@@ -28,6 +28,7 @@ from gslb.balancer.proxy.servers.connector import refuse_admin
 from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.proxy.servers.request_queue import Parked
 from gslb.balancer.proxy.tcp.drain import TcpDrain
+from gslb.balancer.proxy.tcp.ending import Ending, log_connection
 from gslb.balancer.proxy.tcp.relay import Relay
 from gslb.balancer.server_stats import TOOK_US
 from gslb.common.distance import NEXT_ADDRESS_S
@@ -173,7 +174,7 @@ class Forwarder:
             self._timer.cancel()
         self._sweeper.close()
         for session in tuple(self.sessions):
-            session.abort()
+            session.abort(Ending.SHUTDOWN)
 
 
 class TcpListener:
@@ -210,6 +211,8 @@ class TcpListener:
         client = parse_address(source) or NOBODY
         if pool is None or (forwarder.access is not None and not forwarder.access.permits(client)):
             sock.close()
+            if pool is not None:
+                log_connection(pool, source, Ending.DENIED)
             return
 
         session = TcpSession(forwarder, pool, sock, source)
@@ -244,6 +247,7 @@ class TcpSession:
         "_deadline",
         "_forwarder",
         "_is_resumed",
+        "_last_server_id",
         "_pool",
         "_relay",
         "_server",
@@ -251,6 +255,7 @@ class TcpSession:
         "_started_at",
         "_task",
         "_timeouts",
+        "_tries",
         "attempt",
         "is_internal",
         "pool_name",
@@ -271,6 +276,8 @@ class TcpSession:
         self._timeouts = forwarder.timeouts[self.pool_name]
         self._deadline = self._started_at + self._timeouts.tunnel_s
         self._server: Server | None = None
+        self._last_server_id = ""  # also if it could not be reached
+        self._tries = 0
         self._relay: Relay | None = None
         self._connect_timeout: asyncio.Timeout | None = None  # during a connect
         self.attempt = 0  # see Waiter
@@ -281,7 +288,7 @@ class TcpSession:
 
     def contained(self) -> Contained:
         """Return a context in which an exception is logged, and ends this session."""
-        return Recovering("a TCP connection", self.abort)
+        return Recovering("a TCP connection", partial(self.abort, Ending.INTERNAL_ERROR))
 
     # Connecting to a server
 
@@ -311,7 +318,7 @@ class TcpSession:
             )
             self._task = None
             self._client.close()
-            self._on_closed()
+            self._on_closed(Ending(failure))
 
     async def _try_servers(self, key: bytes | None) -> str | None:
         """Try the pool's servers until one accepts. If none does, return the label of the result."""
@@ -390,6 +397,8 @@ class TcpSession:
         sock = None
         reason = "connect_failed"
         self._pool.cells[self._pool.connects] += 1
+        self._last_server_id = server.id
+        self._tries += 1
 
         try:
             async with asyncio.timeout(timeout_s) as self._connect_timeout:
@@ -486,9 +495,9 @@ class TcpSession:
         self._count_bytes(relay)
         if self._server is not None and is_down:
             self._pool.log_closing(self._server)
-            relay.abort()
+            relay.abort(Ending.CLOSE_ON_DOWN)
         elif not self.is_internal and self._forwarder.drain.must_close(self._started_at, now):
-            relay.abort()
+            relay.abort(Ending.DRAIN)
         elif relay.active:
             relay.active = False
             self._deadline = now + self._timeouts.tunnel_s
@@ -496,29 +505,28 @@ class TcpSession:
             self._forwarder.limit_log.reached(
                 BuiltinLimit.TUNNEL_TIMEOUT, client=self._source, pool=self.pool_name
             )
-            relay.abort()
+            relay.abort(Ending.TUNNEL_TIMEOUT)
 
     def _count_bytes(self, relay: Relay) -> None:
         """Add the bytes that were relayed since the last call to the metrics."""
         for name, direction in (("received", relay.received), ("sent", relay.sent)):
-            if direction.bytes_moved:
-                self._forwarder.count(
-                    f"gslb_tcp_{name}_bytes_total", direction.bytes_moved, pool=self.pool_name
-                )
-                direction.bytes_moved = 0
+            if count := direction.bytes_moved - direction.bytes_counted:
+                self._forwarder.count(f"gslb_tcp_{name}_bytes_total", count, pool=self.pool_name)
+                direction.bytes_counted += count
 
-    def abort(self) -> None:
+    def abort(self, ending: Ending = Ending.CONNECTION_LIMIT) -> None:
+        """End the session at once. The default is for a surplus of `ClientConnections`."""
         if self._relay is not None:
-            self._relay.abort()
+            self._relay.abort(ending)
             return
 
         self._invalidate_callbacks()
         if self._task is not None:
             self._task.cancel()
         self._client.close()
-        self._on_closed()
+        self._on_closed(ending)
 
-    def _on_closed(self) -> None:
+    def _on_closed(self, ending: Ending) -> None:
         """Clean up after both sides have closed, or after no server could be connected."""
         forwarder = self._forwarder
         pool = self._pool
@@ -530,17 +538,28 @@ class TcpSession:
         forwarder.sessions.discard(self)
         forwarder.clients.remove(self)
 
-        if self._relay is not None:
-            self._count_bytes(self._relay)
+        relay = self._relay
+        seconds = forwarder.clock() - self._started_at
+        if relay is not None:
+            self._count_bytes(relay)
 
         if server is not None:
             pool.ended(server)
             first_cell = pool.servers[server.id]
             pool.cells[first_cell + _STATUS_2XX_CELL] += 1
-            pool.cells[first_cell + TOOK_US] += int(
-                (forwarder.clock() - self._started_at) * MICROSECONDS
-            )
+            pool.cells[first_cell + TOOK_US] += int(seconds * MICROSECONDS)
             self._server = None
+
+        log_connection(
+            pool,
+            self._source,
+            ending,
+            server_id=self._last_server_id,
+            tries=self._tries,
+            sent_bytes=relay.sent.bytes_moved if relay else 0,
+            received_bytes=relay.received.bytes_moved if relay else 0,
+            seconds=seconds,
+        )
 
 
 def _host_and_port(name: tuple[str, int] | str) -> tuple[str, int]:

@@ -24,6 +24,7 @@ import sys
 import termios
 from collections.abc import Callable
 
+from gslb.balancer.proxy.tcp.ending import Ending
 from gslb.common.socket_watch import SocketWatch
 
 READ_BYTES_MAX = 65_536
@@ -55,6 +56,7 @@ class RelayDirection:
         "_sink",
         "_source",
         "_watch",
+        "bytes_counted",
         "bytes_moved",
         "ended",
         "is_reading",
@@ -71,7 +73,8 @@ class RelayDirection:
         self._full_reads = 0  # reads in a row that filled the buffer
         self.ended = False  # the sink has all data of the source, or can't take any more
         self.is_reading = True
-        self.bytes_moved = 0  # since the session last counted them
+        self.bytes_moved = 0
+        self.bytes_counted = 0  # those that the session has added to the metrics
         self._watch = SocketWatch(self._loop, source.fileno(), self._on_readable)
 
     # From the source
@@ -96,8 +99,8 @@ class RelayDirection:
             self._forward_end()
             return
         except Exception:
-            relay.abort()  # data may be lost; the event loop logs the exception
-            raise
+            relay.abort(Ending.INTERNAL_ERROR)  # data may be lost
+            raise  # the event loop logs it
         if sent < len(data):
             self._pending = memoryview(data)[sent:]
             self._wait_for_sink()
@@ -176,7 +179,7 @@ class RelayDirection:
             elif self._pipe is not None:
                 self._drain_pipe(self._pipe)
         except Exception:
-            self._relay.abort()
+            self._relay.abort(Ending.INTERNAL_ERROR)
             raise
         if not self._pending and not self._piped_bytes:
             self.is_reading = True
@@ -192,7 +195,7 @@ class RelayDirection:
         if self._relay.reset_by is None:
             with contextlib.suppress(OSError):  # the sink is closed, too
                 self._sink.shutdown(socket.SHUT_WR)
-        self._relay.close_if_done()
+        self._relay.half_ended()
 
     def close(self) -> None:
         """Stop copying, and free everything but the sockets."""
@@ -214,11 +217,12 @@ class Relay:
         loop: The worker's event loop.
         client: The connected, non-blocking socket of the client.
         server: The connected, non-blocking socket of the server.
-        on_end: Called once, after both sockets are closed.
+        on_end: Called once with the cause of the end, after both sockets are closed.
     """
 
     __slots__ = (
         "_closed",
+        "_ending",
         "_linger_ends",
         "_on_end",
         "_undelivered",
@@ -236,7 +240,7 @@ class Relay:
         loop: asyncio.AbstractEventLoop,
         client: socket.socket,
         server: socket.socket,
-        on_end: Callable[[], None],
+        on_end: Callable[[Ending], None],
     ) -> None:
         self.loop = loop
         self.client = client
@@ -244,29 +248,37 @@ class Relay:
         self._on_end = on_end
         self.active = True  # bytes were moved since the last sweep
         self._closed = False
+        self._ending = Ending.CLIENT_CLOSED  # the first reset, or else the first EOF
         self.reset_by: socket.socket | None = None  # the first socket that had an error
         self._undelivered = -1  # at the last sweep since then
         self._linger_ends = math.inf
         self.received = RelayDirection(self, client, server)
         self.sent = RelayDirection(self, server, client)
 
+    def half_ended(self) -> None:
+        """Note that one direction has passed on all data of its source."""
+        if self.reset_by is None and not self.received.ended:
+            self._ending = Ending.SERVER_CLOSED
+        self._close_if_done()
+
     def on_reset(self, sock: socket.socket) -> None:
         """Stop writing to a socket that has an error. What it has received is still passed on."""
-        if self.reset_by not in (None, sock):
-            self.abort()  # nobody is left to read anything
-            return
-        self.reset_by = sock
+        if self.reset_by is None:
+            self.reset_by = sock
+            self._ending = Ending.CLIENT_RESET if sock is self.client else Ending.SERVER_RESET
+        elif self.reset_by is not sock:
+            self.abort(self._ending)  # nobody is left to read anything
         (self.sent if sock is self.client else self.received).close()
-        self.close_if_done()
+        self._close_if_done()
 
-    def close_if_done(self) -> None:
+    def _close_if_done(self) -> None:
         """Close the relay if both directions have ended, and a reset would discard nothing."""
         if self._closed or not (self.received.ended and self.sent.ended):
             return
         if self.reset_by is None:
-            self._close()
+            self._close(self._ending)
         elif not self._undelivered_bytes():
-            self.abort()
+            self.abort(self._ending)
 
     def sweep(self, now: float) -> None:
         """Find a reset on a socket that isn't being read, and pass on one that had to wait."""
@@ -282,22 +294,22 @@ class Relay:
             self._undelivered = undelivered
             self._linger_ends = now + RESET_LINGER_S
         if now > self._linger_ends:
-            self.abort()
-        self.close_if_done()
+            self.abort(self._ending)
+        self._close_if_done()
 
     def _undelivered_bytes(self) -> int:
         """Return how many bytes the side that wasn't reset has yet to acknowledge (SIOCOUTQ)."""
         sock = self.server if self.reset_by is self.client else self.client
         return int.from_bytes(fcntl.ioctl(sock, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
 
-    def abort(self) -> None:
+    def abort(self, ending: Ending) -> None:
         """Close both sockets with a RST, so that neither side takes this for a normal end."""
         for sock in (self.client, self.server):
             with contextlib.suppress(OSError):
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET)
-        self._close()
+        self._close(ending)
 
-    def _close(self) -> None:
+    def _close(self, ending: Ending) -> None:
         if self._closed:
             return
         self._closed = True
@@ -305,4 +317,4 @@ class Relay:
             direction.close()
         self.client.close()
         self.server.close()
-        self._on_end()
+        self._on_end(ending)

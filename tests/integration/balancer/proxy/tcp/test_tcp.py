@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
+import json
 import os
 import socket
 import struct
@@ -26,6 +27,7 @@ from gslb.model import (
     Listener,
     NetworkSet,
     Queue,
+    RequestLogRule,
     Retries,
     RouteTimeouts,
     State,
@@ -107,11 +109,11 @@ async def start():
     """Starts TCP mode over a pool."""
     proxies = []
 
-    async def run(pool, listener=None):
+    async def run(pool, listener=None, access_log=None):
         sock = open_socket("127.0.0.1", 0, socket.SOCK_STREAM)
         port = sock.getsockname()[1]
         listener = replace(listener or Listener(""), address=f"127.0.0.1:{port}", pool="web")
-        plan = replace(plan_of(pool), listeners=(listener,))
+        plan = replace(plan_of(pool), listeners=(listener,), access_log=access_log)
         counters = local_counters(plan)
         proxy = Proxy(plan, counters)
         forwarder = Forwarder(lambda: proxy.pools, proxy.runtime.clients, proxy.meter)
@@ -677,6 +679,121 @@ async def test_an_unexpected_exception_ends_the_connection(start, server, bug, o
         await asyncio.wait_for(reader.read(), 60)
     writer.close()
     assert (running.forwarder.active, running.pool.state.active("web-1")) == (0, 0)
+
+
+# The access log
+
+
+@pytest.fixture
+def access_log(tmp_path):
+    return RequestLogRule(str(tmp_path / "access.log"))
+
+
+async def logged_lines(running):
+    """Stops the worker, and returns its access log."""
+    running.forwarder.close()
+    log = running.proxy.runtime.access_log
+    running.proxy.runtime.access_log = None
+    log.close()
+    await until(lambda: not log.writer.pending_bytes)
+    file = Path(log.rule.file)
+    return file.read_text().splitlines() if file.exists() else []
+
+
+async def test_a_connection_is_logged_when_it_ends(start, server, refusing_port, access_log):
+    async def answer(reader, writer):
+        writer.write(2 * await reader.read())
+
+    pool = pool_of([refusing_port, (await server(answer)).port], retries=Retries(2))
+    running = await start(pool, access_log=access_log)
+    reader, writer = await connect(running)
+    writer.write(b"ab")
+    await until(lambda: running.count("gslb_tcp_received_bytes_total"))
+    await whole(reader, writer, b"c")
+    writer.close()
+    await until(lambda: not running.forwarder.active)
+    (line,) = map(json.loads, await logged_lines(running))
+    assert line.pop("time")
+    assert line.pop("seconds") > 0
+    assert {name: value for name, value in line.items() if value} == {
+        "client": "127.0.0.1",
+        "method": "TCP",
+        "status": 200,
+        "bytes": 6,
+        "bytes_received": 3,
+        "pool": "web",
+        "server": "web-2",
+        "tries": 2,
+        "reason": "client_closed",
+    }
+
+
+@pytest.mark.parametrize("sample", [1.0, 0.0])
+@pytest.mark.parametrize(
+    "reason",
+    [
+        "server_closed",
+        "client_reset",
+        "server_reset",
+        "tunnel_timeout",
+        "close_on_down",
+        "shutdown",
+    ],
+)
+async def test_the_log_says_who_ended_a_connection(start, server, access_log, reason, sample):
+    echoing = await server()
+    rule = replace(access_log, format="{status} {server} {reason}{user_agent}", sample=sample)
+    running = await start(replace(pool_of([echoing.port]), close_on_down=True), access_log=rule)
+    reader, writer = await connect(running)
+    writer.write(b"a")
+    await reader.readexactly(1)
+    ((_, server_writer),) = echoing.peers
+    (session,) = running.forwarder.sessions
+
+    if reason == "server_closed":
+        server_writer.close()
+        await reader.read()
+        writer.close()
+    elif reason.endswith("reset"):
+        resetting = writer if reason == "client_reset" else server_writer
+        resetting.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
+        resetting.transport.abort()
+    elif reason == "tunnel_timeout":
+        session.sweep(time.monotonic())
+        session.sweep(time.monotonic() + 3601)
+    elif reason == "close_on_down":
+        running.proxy.swap(World(running.plan, Status(servers={"web/web-1": State.DOWN})))
+    else:
+        running.forwarder.close()
+
+    await until(lambda: not running.forwarder.active)
+    writer.close()
+    is_logged = sample or not reason.startswith(("client", "server"))
+    assert await logged_lines(running) == ([f"200 web-1 {reason}"] if is_logged else [])
+
+
+async def test_connections_without_a_server_are_always_logged(start, refusing_port, access_log):
+    rule = replace(access_log, format="{status} {reason} {tries} {server}", sample=0.0)
+    running = await start(pool_of([refusing_port]), access_log=rule)
+
+    async def be_refused():
+        reader, writer = await connect(running)
+        assert await reader.read() == b""
+        writer.close()
+
+    await be_refused()
+    running.pool.state.update(running.pool.state.pool, {"web/web-1": State.DOWN})
+    await be_refused()
+    running.forwarder.clients.capacity = 0
+    await be_refused()
+    running.forwarder.access = AccessRule(NetworkSet.of(["127.0.0.2"]))
+    await be_refused()
+    assert await logged_lines(running) == [
+        "502 connect_failed 1 web-1",
+        "503 no_server 0 ",
+        "503 connection_limit 0 ",
+        "403 denied 0 ",
+    ]
 
 
 # Pools with a role
