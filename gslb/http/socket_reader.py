@@ -98,12 +98,15 @@ def arrivals(transport: asyncio.Transport) -> TcpArrivals | None:
 
 
 def unacknowledged_bytes(transport: asyncio.Transport) -> int:
-    """Return the size of the kernel's unacknowledged data (SIOCOUTQ), or 0 if it is closed."""
-    if (sock := open_socket(transport)) is not None:
-        with contextlib.suppress(OSError):
-            return int.from_bytes(
-                fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder
-            )
+    """Return the size of the kernel's unacknowledged data, or 0 if the connection is closed."""
+    sock = open_socket(transport)
+    return 0 if sock is None else send_queue_bytes(sock)
+
+
+def send_queue_bytes(sock: socket.socket) -> int:
+    """Return how many written bytes the peer hasn't acknowledged (SIOCOUTQ); 0 if unknown."""
+    with contextlib.suppress(OSError):
+        return int.from_bytes(fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
     return 0
 
 

@@ -20,12 +20,11 @@ import os
 import resource
 import socket
 import struct
-import sys
-import termios
 from collections.abc import Callable
 
 from gslb.balancer.proxy.tcp.ending import Ending
 from gslb.common.socket_watch import SocketWatch
+from gslb.http.socket_reader import send_queue_bytes
 
 READ_BYTES_MAX = 65_536
 BULK_AFTER = 8  # after this many full buffers in a row, a pipe is used
@@ -298,9 +297,8 @@ class Relay:
         self._close_if_done()
 
     def _undelivered_bytes(self) -> int:
-        """Return how many bytes the side that wasn't reset has yet to acknowledge (SIOCOUTQ)."""
-        sock = self.server if self.reset_by is self.client else self.client
-        return int.from_bytes(fcntl.ioctl(sock, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+        """Return how many bytes the side that wasn't reset has yet to acknowledge."""
+        return send_queue_bytes(self.server if self.reset_by is self.client else self.client)
 
     def abort(self, ending: Ending) -> None:
         """Close both sockets with a RST, so that neither side takes this for a normal end."""

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import fcntl
 import random
 import socket
-import sys
-import termios
 import time
 from dataclasses import replace
 
@@ -18,6 +15,7 @@ from gslb.balancer.proxy.tcp.forwarder import Forwarder
 from gslb.balancer.proxy.tcp.relay import RESET_LINGER_S, RelayDirection
 from gslb.common.tasks import watch
 from gslb.http.listeners.client_socket import RESET_ON_CLOSE
+from gslb.http.socket_reader import send_queue_bytes
 from gslb.model import Listener
 from gslb.runtime.sockets import open_socket
 from tests.support.clocks.async_wait import until
@@ -98,8 +96,7 @@ class Peer:
 
     def close(self) -> None:
         if not self.is_closed:
-            queued = fcntl.ioctl(self.sock, termios.TIOCOUTQ, bytes(4))
-            self.acknowledged = self.sent - int.from_bytes(queued, sys.byteorder)
+            self.acknowledged = self.sent - send_queue_bytes(self.sock)
             self.sock.close()
 
     def reset(self) -> None:
