@@ -97,7 +97,8 @@ async def left(connections):
 @pytest.mark.parametrize(
     "data", [b"", HALF, NO_BODY, WHOLE], ids=["silent", "half a head", "no body", "keep-alive"]
 )
-async def test_who_holds_many_connections_keeps_nobody_out(served, data):
+async def test_who_holds_many_connections_keeps_nobody_out(served, data, monkeypatch):
+    monkeypatch.setattr(admin, "GRACE_S", 0)  # a quick machine opens more than the limit within it
     address, _ = served
     connections = [await connected(address, data) for _ in range(3 * admin.CONNECTIONS_MAX)]
     assert await answered(address)
