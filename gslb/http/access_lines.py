@@ -70,10 +70,7 @@ class TcpDetails(NamedTuple):
 # One request and its response. It is a plain tuple, because one is created for each request.
 AccessRecord = tuple[
     float,  # when it ended, as Unix time
-    int
-    | Details
-    | TcpDetails
-    | None,  # the request's number, its details, or None for a plain redirect
+    int | Details | TcpDetails | None,  # its number or its details; None for a plain redirect
     bytes,  # the client's address
     bytes,  # the method
     str,  # the Host field

@@ -18,6 +18,7 @@ class Ending(StrEnum):
     SERVER_RESET = "server_reset"
     TUNNEL_TIMEOUT = "tunnel_timeout"
     CLOSE_ON_DOWN = "close_on_down"
+    SINGLE_ACTIVE = "single_active"
     DRAIN = "drain"
     SHUTDOWN = "shutdown"
     DENIED = "denied"

@@ -495,7 +495,8 @@ class TcpSession:
         self._count_bytes(relay)
         if self._server is not None and is_down:
             self._pool.log_closing(self._server)
-            relay.abort(Ending.CLOSE_ON_DOWN)
+            is_single = self._pool.state.pool.single_active
+            relay.abort(Ending.SINGLE_ACTIVE if is_single else Ending.CLOSE_ON_DOWN)
         elif not self.is_internal and self._forwarder.drain.must_close(self._started_at, now):
             relay.abort(Ending.DRAIN)
         elif relay.active:

@@ -737,13 +737,16 @@ async def test_a_connection_is_logged_when_it_ends(start, server, refusing_port,
         "server_reset",
         "tunnel_timeout",
         "close_on_down",
+        "single_active",
         "shutdown",
     ],
 )
 async def test_the_log_says_who_ended_a_connection(start, server, access_log, reason, sample):
     echoing = await server()
     rule = replace(access_log, format="{status} {server} {reason}{user_agent}", sample=sample)
-    running = await start(replace(pool_of([echoing.port]), close_on_down=True), access_log=rule)
+    pool = replace(pool_of([echoing.port]), close_on_down=True)
+    pool = replace(pool, single_active=reason == "single_active")
+    running = await start(pool, access_log=rule)
     reader, writer = await connect(running)
     writer.write(b"a")
     await reader.readexactly(1)
@@ -761,7 +764,7 @@ async def test_the_log_says_who_ended_a_connection(start, server, access_log, re
     elif reason == "tunnel_timeout":
         session.sweep(time.monotonic())
         session.sweep(time.monotonic() + 3601)
-    elif reason == "close_on_down":
+    elif reason in {"close_on_down", "single_active"}:
         running.proxy.swap(World(running.plan, Status(servers={"web/web-1": State.DOWN})))
     else:
         running.forwarder.close()
