@@ -25,7 +25,8 @@ def self_report(
     - "draining" if the node drains.
     - "no_servers" if none of the routes that take all requests for their hosts has a usable server.
       If there is no such route, all pools count. Without region failover, one of them without a
-      usable server is enough, because nobody would serve its clients.
+      usable server is enough, because nobody would serve its clients. If no route has a pool, the
+      TCP pools count instead, and the state is "no_servers" if none of them has a usable server.
     - "up" otherwise.
 
     Pools with a `role` and their routes don't count. All regions use the same primary, so clients
@@ -84,6 +85,8 @@ def spare_pools(balancer: Balancer, status: Status) -> set[str]:
 
 def _can_serve(balancer: Balancer, usable: Mapping[str, int]) -> bool:
     """Whether the region can serve, given the number of usable servers of each counted pool."""
+    if balancer.tcp_pools and not routed_pools(balancer):
+        return any(usable.values()) or not usable  # it is empty if all of them have a role
     pools_by_route = [route.pools for route in balancer.routes if route.takes_any and route.pools]
     pools_by_route = pools_by_route or [(pool.name,) for pool in routed_pools(balancer)]
     counted = [names for names in pools_by_route if all(name in usable for name in names)]
@@ -101,9 +104,15 @@ def routed_pools(balancer: Balancer) -> list[Pool]:
     return [balancer.pools[name] for name in names]
 
 
+def _main_pools(balancer: Balancer) -> list[Pool]:
+    """Return the pools of the routes, or else the TCP pools. Beside routes, those may be internal."""
+    tcp_pools = dict.fromkeys(balancer.tcp_pools)
+    return routed_pools(balancer) or [balancer.pools[name] for name in tcp_pools]
+
+
 def _counted_pools(balancer: Balancer) -> list[Pool]:
     """Return the pools that decide the region's state and capacity."""
-    return [pool for pool in routed_pools(balancer) if pool.role is None]
+    return [pool for pool in _main_pools(balancer) if pool.role is None]
 
 
 def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str] = ()) -> float:
@@ -119,7 +128,7 @@ def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str
         pool.name: _usable_servers(pool, status, of_pool(pool.name, status.breakers))
         for pool in _counted_pools(balancer)
     }
-    if not usable and routed_pools(balancer):  # all of them have a role
+    if not usable and _main_pools(balancer):  # all of them have a role
         return 1.0
     pools = [name for name, servers in usable.items() if servers or name not in leaving]
     total_weight = sum(server.weight for name in pools for server in balancer.pools[name].servers)

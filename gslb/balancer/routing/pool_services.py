@@ -34,7 +34,7 @@ class PoolServices:
             if not service.home and any(other.name == region for other in service.regions)
         )
         self.by_route = _services_by_route(plan, self.local)
-        self.by_pool = _services_by_pool(plan, self.by_route)
+        self.by_pool = _services_by_pool(plan, self.by_route, self.local)
 
     @classmethod
     def of(cls, plan: Plan) -> PoolServices:
@@ -124,10 +124,14 @@ def _services_by_route(plan: Plan, local: frozenset[str]) -> list[set[str]]:
     return [services - {""} for services in by_route]
 
 
-def _services_by_pool(plan: Plan, by_route: Iterable[set[str]]) -> Mapping[str, frozenset[str]]:
+def _services_by_pool(
+    plan: Plan, by_route: Iterable[set[str]], local: frozenset[str]
+) -> Mapping[str, frozenset[str]]:
     if plan.balancer is None:
         return {}
     by_pool = dict.fromkeys(plan.balancer.pools, frozenset[str]())
+    if not any(route.pools for route in plan.balancer.routes):
+        by_pool |= dict.fromkeys(plan.balancer.tcp_pools, local)
     for route, services in zip(plan.balancer.routes, by_route, strict=True):
         for pool in route.pools:
             by_pool[pool] = by_pool.get(pool, frozenset()) | services

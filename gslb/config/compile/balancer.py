@@ -46,7 +46,7 @@ def compile_balancer(
     routes = tuple(
         route for section in balancer.routes for route in compile_routes(section, region, services)
     )
-    routes = routes or (_default_route(balancer),)
+    routes = routes or _default_routes(balancer)
     schemes = _client_schemes(balancer, region, routes)
     pools = {
         name: replace(_compile_pool(name, pool), client_scheme=schemes.get(name))
@@ -88,27 +88,19 @@ def _client_schemes(
 ) -> dict[str, str]:
     """Return the scheme of the clients of each HTTP pool: https, if any of them can use it."""
     tls_names = {listener.name for listener in balancer.listen if listener.tls}
-    tcp_pools = {listener.pool for listener in balancer.listen}
     # Without a listener for it, a proxy in front of the node terminates TLS.
     has_tls = bool(tls_names) or region.url.startswith("https:")
     schemes: dict[str, str] = {}
     for route in routes:
         uses_tls = route.listener in tls_names if route.listener and tls_names else has_tls
-        for pool in set(route.pools) - tcp_pools:
+        for pool in set(route.pools) - balancer.tcp_pools:
             schemes[pool] = "https" if uses_tls else schemes.get(pool, "http")
     return schemes
 
 
-def _default_route(balancer: BalancerSection) -> Route:
-    """Return the route of a balancer without routes: its only pool serves all requests.
-
-    A pool for TCP serves none. It needs the route anyway, for its servers to count in the region's
-    self-report.
-    """
-    pool = next(iter(balancer.pools))
-    if any(listener.pool == pool for listener in balancer.listen):
-        return Route(pool, access=access_rule(allow=(), deny=("0.0.0.0/0", "::/0")))
-    return Route(pool)
+def _default_routes(balancer: BalancerSection) -> tuple[Route, ...]:
+    """Return the routes of a balancer that has none written: one, if it has a pool for HTTP."""
+    return tuple(Route(pool) for pool in balancer.pools if pool not in balancer.tcp_pools)
 
 
 def compile_routes(

@@ -251,6 +251,11 @@ class BalancerSection(Section):
         pools = self.pools.values()
         return any(one.http2 for one in self.listen) or any(pool.http2 for pool in pools)
 
+    @property
+    def tcp_pools(self) -> set[str]:
+        """The pools to which TCP listeners forward connections."""
+        return {listener.pool for listener in self.listen if listener.pool}
+
     def buffering(self, route_buffer: bool | None, pool_name: str) -> Buffering:
         """Return how the bodies of a route with this `buffer` and this pool are buffered."""
         pool = self.pools[pool_name]

@@ -25,8 +25,8 @@ def check_client_certificates(regions: Sequence[Source[RegionFile]]) -> None:
         if balancer is None or document.any_invalid_in(("balancer",)):
             continue
 
-        if not balancer.routes and (bypass := _bypass(balancer.http_listeners())):
-            pool = next(iter(balancer.pools))
+        pool = min(balancer.pools.keys() - balancer.tcp_pools, default=None)
+        if pool and not balancer.routes and (bypass := _bypass(balancer.http_listeners())):
             remedy = f"write routes: [{{pool: {pool}, client_certificate: required}}]"
             document.add_at(("balancer", "listen"), bypass, remedy)
 

@@ -75,7 +75,7 @@ def _lacks_limit(balancer: BalancerSection, service: str) -> bool:
 
 def _pools_of(balancer: BalancerSection, service: str) -> list[PoolSection]:
     """Return the HTTP pools of a service."""
-    pools = set() if balancer.routes else balancer.pools.keys() - _tcp_pools(balancer)
+    pools = set() if balancer.routes else balancer.pools.keys() - balancer.tcp_pools
     for route in routes_serving(balancer, service):
         pools.update(route.pool_names)
         if takes_all(route):
@@ -113,10 +113,6 @@ def _note_service_checks(config: Config, plan: Plan) -> Iterator[str]:
         )
 
 
-def _tcp_pools(balancer: BalancerSection) -> set[str]:
-    return {listener.pool for listener in balancer.listen if listener.pool}
-
-
 def _note_health_checks(config: Config) -> Iterator[str]:
     """Note checks that lock us out of MySQL, and pools that only seem to be strict."""
     blocked = []
@@ -125,7 +121,7 @@ def _note_health_checks(config: Config) -> Iterator[str]:
         for name, pool in balancer.pools.items():
             if _only_connects_to_mysql(pool):
                 blocked.append(f"{region}/{name}")
-            if _seems_strict(pool) and name not in _tcp_pools(balancer):
+            if _seems_strict(pool) and name not in balancer.tcp_pools:
                 lenient.append(f"{region}/{name}")
     if blocked:
         yield (

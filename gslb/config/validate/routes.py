@@ -28,8 +28,9 @@ def check_routes(
         pools: The names of all pools, including invalid ones.
         aliases: The service of each alias. A route for a service matches its aliases, too.
     """
-    if not balancer.routes and len(pools) > 1:
-        remedy = f"write which pool serves what: routes: [{{match: {{}}, pool: {min(pools)}}}]"
+    # Beside TCP pools, one without a listener may be a database whose listener was forgotten.
+    if not balancer.routes and len(pools) > 1 and (others := pools - balancer.tcp_pools):
+        remedy = f"write which pool serves what: routes: [{{match: {{}}, pool: {min(others)}}}]"
         document.add_at(_ROUTES, f"{len(pools)} pools, but no routes", remedy)
     for index, route in enumerate(balancer.routes):
         for path, name in pools_named(route):
