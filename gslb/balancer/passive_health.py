@@ -583,11 +583,16 @@ class PassiveHealth:
         if key.service:
             names = pools.local & {key.service}
         elif is_tcp:
-            # Nothing tells which service a connection is for. Leave alone those that HTTP may serve.
+            # Only `tcp_pool` tells which service a connection is for. Leave alone those that name
+            # another pool, or that HTTP may serve.
             by_http = (
                 names for pool, names in pools.by_pool.items() if pool not in self._tcp_pools
             )
-            names = pools.local.difference(*by_http)
+            names = frozenset(
+                name
+                for name in pools.local.difference(*by_http)
+                if self._plan.services[name].tcp_pool in {key.pool, None}
+            )
         else:
             names = pools.local  # as for a name of the region that several services share
 

@@ -7,7 +7,14 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from gslb.balancer.availability import eligible, of_pool, out_of_use, without
-from gslb.health.regions.region_reports import HEALTHY, POOLS, WITHDRAWN, for_probes, pool_reports
+from gslb.health.regions.region_reports import (
+    HEALTHY,
+    POOLS,
+    TCP_POOLS_DOWN,
+    WITHDRAWN,
+    for_probes,
+    pool_reports,
+)
 from gslb.model import Balancer, BreakerState, Pool, Server, Status
 
 
@@ -37,7 +44,8 @@ def self_report(
 
     `withdrawn` is present if `Status.is_withdrawn`. Unlike the state, it says nothing about the region.
 
-    `with_pools` adds `pools`, with an array for each `PoolReport`.
+    `with_pools` adds `pools`, with an array for each `PoolReport`, and `tcp_pools_down`, with the
+    TCP pools that have no usable server. Each is left out while there is nothing to report.
     """
     pools = _counted_pools(balancer)
     usable = usable_counts(balancer, status)
@@ -49,9 +57,16 @@ def self_report(
     }
     if status.is_withdrawn:
         report[WITHDRAWN.name] = True
-    if with_pools:
+    if with_pools and status.pool_spillover:
         report[POOLS.name] = for_probes(pool_reports(status.pool_spillover))
+    if with_pools and (down := _tcp_pools_down(balancer, status)):
+        report[TCP_POOLS_DOWN.name] = down
     return json.dumps(report).encode() + b"\n"
+
+
+def _tcp_pools_down(balancer: Balancer, status: Status) -> list[str]:
+    pools = (balancer.pools[name] for name in sorted({*balancer.tcp_pools}))
+    return [pool.name for pool in pools if not (pool.role or _usable_servers(pool, status, {}))]
 
 
 def reported_state(balancer: Balancer, status: Status) -> str:

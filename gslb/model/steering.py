@@ -207,6 +207,7 @@ class Service:
         is_active_passive: Whether two regions must never serve it at once, because it has the
             policy `leader`, or a manual failback of its own or of a region. No weight splits it.
         spillover: How far clients may be moved from a region that is up. OFF if it is active-passive.
+        tcp_pool: The TCP pool whose state it follows in each region.
         claims: Empty in the Plan; see `with_claims`.
     """
 
@@ -230,6 +231,7 @@ class Service:
     spillover: Spillover = field(default=Spillover.OUTAGE, repr=False)
     outage: OutageRule = field(default=DEFAULT_OUTAGE_RULE, repr=False)
     failover_delay_s: float = field(default=0.0, repr=False)
+    tcp_pool: str | None = field(default=None, repr=False)
     claims: Claims = field(default=(), repr=False)
 
     def with_claims(self, claims: Claims) -> Service:

@@ -116,6 +116,13 @@ def with_traffic_weights(
     keys.update(
         service_key(name, region) for region in regions for name in evidence[region].by_service
     )
+    lowered = [name for name, health in regions.items() if health.traffic_weight != FULL_WEIGHT]
+    keys.update(
+        service_key(service.name, region)
+        for service in (plan.services.values() if lowered else ())
+        if service.tcp_pool
+        for region in service.region_names.intersection(lowered)
+    )
     services = dict(status.services)
     for key in sorted(keys):
         name, _, region = key.rpartition("@")
@@ -127,6 +134,8 @@ def with_traffic_weights(
         if known == _NOTHING_WRONG and region not in weights and key not in weights:
             continue
         known = known._replace(passive_health=known.by_service.get(name, known.passive_health))
+        if service.tcp_pool:  # these two factors may be due to any other pool of the region
+            known = known._replace(healthy=1.0, slow_start=1.0)
         weight = _product(regions[region].traffic_weight.weight, weights.get(key, Factor()))
         health = _with_traffic_weight(services.get(key) or status.regions[region], known, weight)
         if key in services or health != regions[region]:
@@ -135,7 +144,6 @@ def with_traffic_weights(
             )
 
     # A region shows the factors that count for any of its services.
-    lowered = [name for name, health in regions.items() if health.traffic_weight != FULL_WEIGHT]
     settings = _most_permissive(plan.services.values()) if lowered else {}
     for name in lowered:
         allowed = _allowed(regions[name].traffic_weight, settings.get(name, Spillover.OFF))

@@ -1,19 +1,33 @@
-"""Regions and services fail over by the state of TCP pools. An HTTP server plays the mail server."""
+"""Regions and services fail over by the state of TCP pools."""
+
+import re
 
 import pytest
+from ruamel.yaml import YAML
 
+from gslb.health.regions.serving import SERVER_CHECK_DELAY_S
 from gslb.tools.demo.clients import get
-from tests.simulation.cluster import address
+from tests.simulation.cluster import RECEIVER, address
+from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
+    BERLIN,
     FAILOVER_S,
+    RETURN_S,
     SERVERS_LOST_S,
+    alert_at_once,
     configure,
     dns_region,
+    explain,
+    hold_connection,
     region_status,
     start,
 )
-from tests.simulation.programs import HTTP_PORT
+from tests.simulation.programs import HTTP_PORT, Server
+from tests.support.clusters.sandbox import ROOT
 
+MAIL = "mail.example.com"
+SMTP_PORT = 25
+SUBNETS = [f"85.214.{number}.0/24" for number in range(20)]  # a lower weight would move some
 LOST_S = SERVERS_LOST_S + FAILOVER_S
 NOT_FOUND = [{"match": {}, "respond": {"status": 404}}]
 
@@ -55,3 +69,119 @@ def test_a_region_whose_tcp_pools_all_have_a_role_stays_up(new_cluster):
     cluster.kill(*cluster.topology.servers_of("dublin"))
     cluster.wait(LOST_S)
     assert dns_region(cluster) == "dublin"
+
+
+# Services with a `tcp_pool`
+
+
+def recipe():
+    """Return the balancer and the services of "Mail at two sites" in the documentation."""
+    section = (ROOT / "docs/reference/tcp.md").read_text().partition("## Mail at two sites")[2]
+    region, cluster = re.findall(r"```yaml[^\n]*\n(.*?)```", section, re.DOTALL)[:2]
+    return YAML(typ="safe").load(region)["balancer"], YAML(typ="safe").load(cluster)["services"]
+
+
+class MailServer(Server):
+    port = SMTP_PORT
+
+    def accept(self, transport):
+        transport.write(b"220 ready\r\n")
+
+
+def mail_sites(new_cluster, mail=(), **topology):
+    """Return the recipe as a cluster that isn't started. The first server of a site is for mail."""
+    cluster = new_cluster(**topology)
+    configure(cluster)
+    balancer, services = recipe()
+    service = services[MAIL] | {"regions": cluster.topology.regions} | dict(mail)
+    cluster.file("gslb.yaml").add(f"services/{MAIL}", service)
+    for region in cluster.topology.regions:
+        first = cluster.topology.servers_of(region)[0]
+        cluster.add(first, MailServer)
+        file = cluster.file(f"{region}.yaml")
+        file.update("balancer/pools/web", servers=file.get("balancer/pools/web/servers")[1:])
+        servers = [{"host": address(first), "port": SMTP_PORT}]
+        file.add("balancer/pools/smtp", balancer["pools"]["smtp"] | {"servers": servers})
+        file.append("balancer/listen", balancer["listen"][-1])
+    return cluster
+
+
+def answers(cluster):
+    """Return the regions in the answers for mail and for the website."""
+    return (*cluster.resolve(MAIL), *cluster.resolve())
+
+
+def stays(cluster, expected, for_s):
+    for _ in range(round(4 * for_s)):
+        assert answers(cluster) == expected
+        cluster.wait(0.25)
+
+
+@pytest.mark.parametrize("node_count", [1, 2])
+@pytest.mark.parametrize("has_redis", [True, False], ids=["Redis", "no Redis"])
+def test_only_mail_leaves_a_region_whose_mail_servers_die(new_cluster, has_redis, node_count):
+    cluster = mail_sites(new_cluster, nodes_per_region=node_count)
+    alert_at_once(cluster, "service_down")
+    if not has_redis:
+        remove_redis(cluster)
+    start(cluster)
+    stays(cluster, ("dublin", "dublin"), for_s=3)
+    assert not cluster.metric('gslb_tcp_connections_total{pool="smtp",result="ok"}', on="dublin-a")
+
+    cluster.kill("dublin-web-1")
+    cluster.until(lambda: answers(cluster) == ("virginia", "dublin"), LOST_S + SERVER_CHECK_DELAY_S)
+    assert cluster.logged("edge-1", "pool smtp has no servers left")
+    assert "pool smtp has no servers left" in str(explain(cluster, BERLIN, MAIL))
+    cluster.until(lambda: ("service_down", f"{MAIL}@dublin") in cluster.alerts(), within_s=2)
+    assert b"smtp" not in cluster.get("dublin", "/.well-known/gslb").body
+
+    cluster.start("dublin-web-1")
+    cluster.until(lambda: answers(cluster) == ("dublin", "dublin"), within_s=2 * RETURN_S)
+
+
+def test_mail_stays_if_only_one_node_cannot_reach_its_servers(new_cluster):
+    cluster = mail_sites(new_cluster, nodes_per_region=2)
+    start(cluster)
+    with cluster.partition("dublin-a", "dublin-web-1"):
+        stays(cluster, ("dublin", "dublin"), for_s=20)
+
+
+@pytest.mark.parametrize("mail", [{}, {"failback": "manual", "failover_delay": "0s"}], ids=str)
+def test_mail_stays_while_the_web_servers_die_and_return(new_cluster, mail):
+    cluster = mail_sites(new_cluster, mail)
+    start(cluster)
+    cluster.kill("dublin-web-2")
+    for _ in range(round(4 * LOST_S)):
+        assert dns_region(cluster, service=MAIL) == "dublin"
+        cluster.wait(0.25)
+    assert answers(cluster) == ("dublin", "virginia")
+    assert not hold_connection(cluster, RECEIVER, "dublin-a", SMTP_PORT).is_set()
+
+    cluster.start("dublin-web-2")
+    for _ in range(15):
+        cluster.wait(1)
+        assert {dns_region(cluster, subnet, MAIL) for subnet in SUBNETS} == {"dublin"}
+    assert region_status(cluster, "dublin")["state"] == "up"
+
+
+@pytest.mark.parametrize("fault", ["mail servers", "node", "override"])
+def test_mail_still_leaves_a_region_without_web_servers(new_cluster, fault):
+    cluster = mail_sites(new_cluster)
+    start(cluster)
+    cluster.kill("dublin-web-2")
+    cluster.until(lambda: answers(cluster) == ("dublin", "virginia"), LOST_S)
+    if fault == "override":
+        cluster.output("override", "force", "down", "dublin")
+    else:
+        cluster.kill("dublin" if fault == "node" else "dublin-web-1")
+    cluster.until(lambda: answers(cluster) == ("virginia", "virginia"), LOST_S)
+
+
+def test_a_delayed_failback_applies_to_mail(new_cluster):
+    cluster = mail_sites(new_cluster, {"failback": "after 30s"})
+    start(cluster)
+    cluster.kill("dublin-web-1")
+    cluster.until(lambda: answers(cluster) == ("virginia", "dublin"), LOST_S)
+    cluster.start("dublin-web-1")
+    stays(cluster, ("virginia", "dublin"), for_s=30)
+    cluster.until(lambda: answers(cluster) == ("dublin", "dublin"), within_s=2 * RETURN_S)

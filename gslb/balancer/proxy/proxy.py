@@ -409,7 +409,7 @@ class Proxy:
         report = partial(self_report, runtime.balancer, world.status, leaving)
         runtime.is_ready = not (leaving or world.status.is_withdrawn or world.status.awaits_servers)
         runtime.self_report = report()
-        runtime.full_self_report = report(with_pools=True) if world.status.pool_spillover else b""
+        runtime.full_self_report = report(with_pools=True)
 
     # For the worker
 

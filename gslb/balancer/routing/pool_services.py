@@ -1,4 +1,4 @@
-"""Maps a region's pools to the services that they serve, by the hosts of the routes."""
+"""Maps a region's pools to the services that they serve, by the hosts of the routes and `tcp_pool`."""
 
 from __future__ import annotations
 
@@ -33,7 +33,9 @@ class PoolServices:
             for name, service in plan.services.items()
             if not service.home and any(other.name == region for other in service.regions)
         )
-        self.by_route = _services_by_route(plan, self.local)
+        # A route for all hosts doesn't make a mail service depend on the web servers.
+        over_http = frozenset(name for name in self.local if not plan.services[name].tcp_pool)
+        self.by_route = _services_by_route(plan, over_http)
         self.by_pool = _services_by_pool(plan, self.by_route, self.local)
 
     @classmethod
@@ -77,7 +79,8 @@ def internal_pools(plan: Plan) -> set[str]:
     """Return the TCP pools whose connections come from the region's servers, and not from clients.
 
     Beside HTTP pools, this is taken to be a primary database, or a pool that clients can't reach:
-    it listens only on local addresses, which neither DNS nor an HTTP listener uses.
+    it listens only on local addresses, which neither DNS nor an HTTP listener uses. The
+    `tcp_pool` of a service is never internal.
     """
     balancer = plan.balancer
     assert balancer is not None
@@ -87,7 +90,8 @@ def internal_pools(plan: Plan) -> set[str]:
     reachable = {
         one.pool for one in reachable_listeners(plan.listeners, plan.regions[balancer.region])
     }
-    tcp_only = set(balancer.tcp_pools) - routed
+    by_pool = PoolServices.of(plan).by_pool
+    tcp_only = {pool for pool in balancer.tcp_pools if pool not in routed and not by_pool[pool]}
     return {pool for pool in tcp_only if balancer.pools[pool].role or pool not in reachable}
 
 
@@ -130,8 +134,11 @@ def _services_by_pool(
     if plan.balancer is None:
         return {}
     by_pool = dict.fromkeys(plan.balancer.pools, frozenset[str]())
-    if not any(route.pools for route in plan.balancer.routes):
-        by_pool |= dict.fromkeys(plan.balancer.tcp_pools, local)
+    has_http = any(route.pools for route in plan.balancer.routes)
+    for pool in plan.balancer.tcp_pools:
+        # Without HTTP pools, a service that names no pool may use any.
+        choices = {pool} if has_http else {pool, None}
+        by_pool[pool] = frozenset(name for name in local if plan.services[name].tcp_pool in choices)
     for route, services in zip(plan.balancer.routes, by_route, strict=True):
         for pool in route.pools:
             by_pool[pool] = by_pool.get(pool, frozenset()) | services

@@ -330,6 +330,13 @@ class ServiceSection(Section):
             "/healthz}`; a failure takes only this service out of the region: see docs/reference/health.md"
         ),
     )
+    tcp_pool: Name | None = Field(
+        None,
+        description=(
+            "instead of a `check`, the pool of a TCP listener that serves it; the service is down "
+            "in a region while that pool has no usable server: see docs/reference/tcp.md"
+        ),
+    )
     ttl: Annotated[TtlSection, ShortForm(lambda ttl: {"max": ttl}, Ttl)] = Field(
         TtlSection(), description="the range of the answers' TTL; `30s` is short for `{max: 30s}`"
     )

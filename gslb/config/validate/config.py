@@ -541,11 +541,11 @@ def _check_service_checks(
     checks = {
         path_of(document, "services", name): service.check
         for name, service in cluster.services.items()
-        if service.check
+        if service.check or service.tcp_pool
     }
     urls = {source.model.url: source.region for source in regions if source.model is not None}
     for path, check in checks.items():
-        if check.url in urls:
+        if check is not None and check.url in urls:
             message = (
                 f"this is the url of {urls[check.url]}, but the check is made in each region of "
                 "the service"

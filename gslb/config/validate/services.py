@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.source import Source
@@ -11,7 +11,7 @@ from gslb.config.files.yaml_reader import Document
 from gslb.config.files.zone_names import zone_of
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
-from gslb.config.schema.plugins import KeyPath
+from gslb.config.schema.plugins import KeyPath, suggest
 from gslb.config.schema.region import RegionFile, by_family
 from gslb.config.schema.services import ServiceSection
 from gslb.config.validate.urls import has_front_door
@@ -54,6 +54,8 @@ def check_services(
         if name.startswith("*.") and service.check is not None:
             _check_host(document, path, name, service, service.check)
         _check_claims(document, path, name, service)
+        for message, remedy in _tcp_pool_errors(service, models):
+            document.add_at((*path, "tcp_pool"), message, remedy)
 
 
 def check_region_names(document: Document, config: Config) -> None:
@@ -111,6 +113,31 @@ def _check_mirrors(
         document.add_at(
             (*path, "addresses", mirror), "DNS never answers for a download mirror", "remove it"
         )
+
+
+def _tcp_pool_errors(
+    service: ServiceSection, regions: Mapping[str, RegionFile]
+) -> Iterator[tuple[str, str]]:
+    """Yield the message and the remedy for each reason why `tcp_pool` would have no effect."""
+    pool = service.tcp_pool
+    if pool is None:
+        return
+    if service.check is not None:
+        yield "a service has either a `check` or a `tcp_pool`", "remove one of them"
+    for name in filter(regions.__contains__, service.regions):
+        balancer = regions[name].balancer
+        if balancer is None:
+            yield f"{name} has no `balancer`, and so no pools", "give the service a `check` instead"
+        elif pool not in balancer.tcp_pools:
+            remedy = f"add a listener with `tcp: {pool}` there"
+            if balancer.tcp_pools and pool not in balancer.pools:
+                remedy = suggest(pool, balancer.tcp_pools)
+            yield f"{name} has no TCP pool {pool!r}", remedy
+        elif pool in balancer.pools and balancer.pools[pool].role:
+            yield (
+                f"the pool {pool} has a `role` in {name}, and the loss of a primary moves no clients",
+                "remove `tcp_pool`, or see docs/howto/leader.md",
+            )
 
 
 def _check_claims(document: Document, path: KeyPath, name: str, service: ServiceSection) -> None:

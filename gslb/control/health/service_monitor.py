@@ -1,4 +1,4 @@
-"""Runs the checks of services in regions (`services.HOST.check`).
+"""Runs the checks of services in regions (`services.HOST.check` and `tcp_pool`).
 
 A node checks only the regions that it probes, except that a region node checks its `leader` services
 everywhere. health/services/ decides which node runs which checks, and evaluates the results. At most
@@ -44,6 +44,7 @@ from gslb.health.services.probes import (
     listener_address,
     service_probe,
     shared,
+    tcp_pool_probe,
 )
 from gslb.health.services.reports import SERVICE_CHECKS
 from gslb.health.services.service_view import ServiceHealth
@@ -320,7 +321,21 @@ class ServiceMonitor(Component):
         )
         statuses = self.health.statuses(self._regions.failover_services.values(), regions, results)
         self._log_changes(statuses, regions)
-        return statuses
+        return statuses | dict(self._still_served_over_tcp(checkable))
+
+    def _still_served_over_tcp(
+        self, regions: Mapping[str, RegionStatus]
+    ) -> Iterator[tuple[str, RegionStatus]]:
+        """Yield the services whose TCP pool works in a region that is down for lack of servers.
+
+        Such a region still runs, and only its HTTP pools have decided its state.
+        """
+        for region in self._regions.health.without_servers & regions.keys():
+            for name, service in self._regions.failover_services.items():
+                if service.tcp_pool and not regions[region].forced:
+                    result = self.result(name, region, None)
+                    if result.state is State.UP:
+                        yield service_key(name, region), result
 
     def usable_addresses(self) -> dict[str, RegionAddresses]:
         """Return the part of `Status.addresses` for the services' own addresses."""
@@ -437,14 +452,18 @@ class ServiceMonitor(Component):
 
 def service_probes(config: Config, plan: Plan, options: ProbeOptions) -> dict[Pair, ServiceProbe]:
     """Return the check of each service in each of its regions. `options` has the defaults."""
-    return {
-        (name, region.name): service_probe(
-            plan.services[name], region, section.check, options, config.probe.ca
-        )
-        for name, section in config.services.items()
-        if section.check is not None
-        for region in plan.services[name].regions
-    }
+    probes = {}
+    ca = config.probe.ca
+    for name, section in config.services.items():
+        service = plan.services[name]
+        for region in service.regions:
+            if section.check is not None:
+                probes[name, region.name] = service_probe(
+                    service, region, section.check, options, ca
+                )
+            elif service.tcp_pool is not None:
+                probes[name, region.name] = tcp_pool_probe(service.tcp_pool, region, options, ca)
+    return probes
 
 
 def service_target(config: Config, plan: Plan, region: str, probe: ServiceProbe) -> ProbeTarget:

@@ -68,6 +68,8 @@ REGION_STATE: ReportField[SelfReportState | None] = declare_field(
 HEALTHY: ReportField[float] = declare_field("healthy", Fraction, default=1.0, from_any_region=True)
 # `Status.is_withdrawn`. Only the response to a probe has it, where it speaks for that address.
 WITHDRAWN = ReportField[bool]("withdrawn", Annotated[bool, Strict()], default=False)
+# The TCP pools without a usable server. Only the response to a probe has it: see TcpPoolCheck.
+TCP_POOLS_DOWN = ReportField[tuple[str, ...]]("tcp_pools_down", tuple[Name, ...], default=())
 # The pools that aren't listed have no failed or slow requests, and keep all their clients.
 POOLS: ReportField[tuple[PoolReport, ...]] = declare_field(
     "pools",

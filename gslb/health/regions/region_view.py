@@ -69,7 +69,6 @@ from gslb.health.regions.uptimes import Uptimes
 from gslb.health.tracker import Tracker
 from gslb.model import RegionStatus, State
 
-BODY_MAX_BYTES = 4096
 # `failures` lists at most this many reasons.
 FAILURES_MAX = 3
 # An isolated node sees all regions go down within this time.
@@ -769,7 +768,7 @@ def _find_suspects(views: Mapping[str, Mapping[str, State]]) -> tuple[str, ...]:
 def parse_self_report(body: bytes, now: float = 0.0) -> SelfReport | None:
     """Parse a response of `/.well-known/gslb` that has arrived at `now`; None if it is invalid."""
     try:
-        document = json.loads(body[:BODY_MAX_BYTES])
+        document = json.loads(body)
         state = SelfReportState(document["state"])
         healthy, pools = HEALTHY.read(document), POOLS.read(document)
         return SelfReport(state, now, healthy, pools, is_withdrawn=WITHDRAWN.read(document))

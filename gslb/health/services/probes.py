@@ -11,10 +11,13 @@ port 443 of that region, and sends api.example.com as both the server name and t
 A gslb region without a server for the service forwards its requests to another region. That helps
 clients, but it is a detour, so a check's request is marked as not to be forwarded. The mark also
 tells the region that the request is not a client's.
+
+A service with a `tcp_pool` is the exception: its probe asks for the region's self-report.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, ClassVar
@@ -24,6 +27,8 @@ from gslb.health.check import CheckRule, Command, HostCheck, ProbeReply, ProbeRe
 from gslb.health.checks.grpc import GrpcCheck
 from gslb.health.checks.http import HttpCheck
 from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.region_check import RegionCheck
+from gslb.health.regions.region_reports import TCP_POOLS_DOWN
 from gslb.health.regions.targets import AddressSet, options_of
 from gslb.http import probe_token, region_hop
 from gslb.http.probe_token import check_signature
@@ -68,6 +73,30 @@ class ServiceGrpcCheck(GrpcCheck):
             (region_hop.FIELD.decode().lower(), region_hop.CHECK.decode()),
             (probe_token.FIELD.lower(), self.token),
         )
+
+
+@dataclass(frozen=True, slots=True)
+class TcpPoolCheck(RegionCheck):
+    """The check for a service with a `tcp_pool`: the region must not report that pool as down.
+
+    A connection to the TCP listener would succeed without servers. One that waits for their
+    greeting would reach them from the node's address, which OpenSSH, for example, then blocks for
+    all clients.
+    """
+
+    pool: str = ""
+
+    def evaluate(self, reply: ProbeReply) -> Result:
+        result = RegionCheck.evaluate(self, reply)
+        if not result.ok:
+            return result
+        try:
+            is_down = self.pool in TCP_POOLS_DOWN.read(json.loads(reply.body))
+        except (ValueError, TypeError, AttributeError):
+            return result  # a missing report doesn't mean that anything is down (rule 3)
+        if is_down:
+            return Result(False, f"self-report: pool {self.pool} has no servers left", NO_SERVER)
+        return Result(True, f"self-report: pool {self.pool} has servers")
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,6 +176,11 @@ def service_probe(
         verify=rule.verify,
         inverted=rule.invert,
     )
+
+
+def tcp_pool_probe(pool: str, region: Region, options: ProbeOptions, ca: str) -> ServiceProbe:
+    """Return the probe of the services that follow a TCP pool. It goes where the region's do."""
+    return ServiceProbe(TcpPoolCheck(region=region.name, pool=pool), region.url, "", ca, options)
 
 
 def listener_address(url: str, listeners: Iterable[Listener]) -> str | None:

@@ -212,3 +212,27 @@ def test_a_front_door_that_loses_the_name_is_noted(tmp_path):
     text = CLUSTER.replace("log:", f"{APPS}log:")
     [note] = [note for note in notes(loaded(tmp_path, {"gslb.yaml": text})) if "front door" in note]
     assert 'urls: {west: "https://*.west.apps.example.com"}' in note
+
+
+WITH_TCP = EAST.replace('"0.0.0.0:80"', '"0.0.0.0:80", {address: "0.0.0.0:25", tcp: web}')
+
+
+@pytest.mark.parametrize(
+    ("settings", "east", "message", "remedy"),
+    [
+        ("tcp_pool: wep", WITH_TCP, "east has no TCP pool 'wep'", "did you mean 'web'?"),
+        ("tcp_pool: web", EAST, "east has no TCP pool 'web'", "add a listener with `tcp: web`"),
+        ("tcp_pool: web", OTHER, "east has no `balancer`", "a `check`"),
+        ("tcp_pool: web\n    check: {type: tcp}", WITH_TCP, "either a `check` or", "remove"),
+        (
+            "tcp_pool: web",
+            WITH_TCP + "      role: primary\n      health: {type: http}\n",
+            "has a `role` in east",
+            "remove `tcp_pool`",
+        ),
+    ],
+)
+def test_a_tcp_pool_that_cannot_be_followed_is_refused(tmp_path, settings, east, message, remedy):
+    [problem] = problems(tmp_path, files(api=f"    {settings}\n", **{"east.yaml": east}))
+    assert message in problem.message
+    assert remedy in str(problem)
