@@ -45,6 +45,7 @@ class FailureEvidence:
         restarting_s: The time since its first check that failed without timing out; infinite if
             this one has timed out. A server that restarts refuses connections, but a proxy in front
             of it accepts and closes them, or responds with 502.
+        restart_timeout_s: That of its pool; 0 with `panic: fail` or a role.
         silent_s: The time since it has passed a check or given a slow answer (busy_pool.py), or its
             pool has passed a check within LONG_CHECK_S.
         unpassed_s: The time since it has passed a check.
@@ -70,12 +71,14 @@ class FailureEvidence:
 def judge_failure(evidence: FailureEvidence) -> CheckVerdict:
     """Return whether a failed check counts, or why it is ignored."""
     probe = evidence.probe
+    would_fail_over = evidence.is_decisive and evidence.is_last
+    may_restart = would_fail_over and evidence.restarting_s < evidence.restart_timeout_s
+    unless_excused = CheckVerdict.RESTARTING if may_restart else CheckVerdict.COUNTS
     if evidence.is_strict:
-        return CheckVerdict.COUNTS
+        return unless_excused
     if evidence.is_paused and probe.failed_while_running:
         return CheckVerdict.PAUSED
 
-    would_fail_over = evidence.is_decisive and evidence.is_last
     is_slow = is_unanswered(probe)
     is_credible = evidence.unpassed_s < UNPASSED_MAX_S or evidence.serves_most_clients
     if evidence.has_spillover or (is_slow and is_credible):
@@ -85,9 +88,7 @@ def judge_failure(evidence: FailureEvidence) -> CheckVerdict:
             return CheckVerdict.BUSY
         if is_slow and would_fail_over and evidence.silent_s < SLOW_GRACE_S:
             return CheckVerdict.SLOW
-    if would_fail_over and evidence.restarting_s < evidence.restart_timeout_s:
-        return CheckVerdict.RESTARTING
-    return CheckVerdict.COUNTS
+    return unless_excused
 
 
 def is_unanswered(probe: ProbeResult) -> bool:

@@ -185,3 +185,25 @@ def test_a_delayed_failback_applies_to_mail(new_cluster):
     cluster.start("dublin-web-1")
     stays(cluster, ("virginia", "dublin"), for_s=30)
     cluster.until(lambda: answers(cluster) == ("dublin", "dublin"), within_s=2 * RETURN_S)
+
+
+@pytest.mark.parametrize(
+    ("settings", "away_s"), [({}, 4), ({"restart_timeout": "15s"}, 14)], ids=str
+)
+def test_a_restart_of_the_mail_servers_moves_nobody(new_cluster, settings, away_s):
+    cluster = mail_sites(new_cluster)
+    cluster.file("dublin.yaml").update("balancer/pools/smtp", **settings)
+    start(cluster)
+    cluster.kill("dublin-web-1")
+    stays(cluster, ("dublin", "dublin"), for_s=away_s)
+    cluster.start("dublin-web-1")
+    stays(cluster, ("dublin", "dublin"), for_s=RETURN_S)
+    assert cluster.logged("dublin-a", "pool smtp: restarting")
+
+
+def test_a_strict_tcp_pool_gets_no_time_to_restart(new_cluster):
+    cluster = mail_sites(new_cluster)
+    cluster.file("dublin.yaml").update("balancer/pools/smtp", panic="fail", restart_timeout="1m")
+    start(cluster)
+    cluster.kill("dublin-web-1")
+    cluster.until(lambda: answers(cluster) == ("virginia", "dublin"), LOST_S)

@@ -369,7 +369,9 @@ class ServerMonitor(Component):
         for pool in pools:
             watched = self._pools[pool.name] = previous.get(pool.name) or WatchedPool()
             watched.weighted = pool.weighted
-            watched.restart_timeout_s = restart_timeout_s(pool, plan)
+            watched.restart_timeout_s = (
+                0.0 if pool.panic == "fail" else restart_timeout_s(pool, plan)
+            )
             watched.has_spillover = unsplit.isdisjoint(services.get(pool.name, ()))
             names = {server.id for server in pool.servers}
             watched.busy.keep_only(names)

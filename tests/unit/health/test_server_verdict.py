@@ -52,7 +52,13 @@ UNPASSED = replace(TIMEOUT, has_spillover=False, unpassed_s=UNPASSED_MAX_S)
 )
 def test_these_failures_count_only_in_a_strict_pool(evidence, verdict):
     assert judge_failure(evidence) is verdict
-    assert judge_failure(replace(evidence, is_strict=True)) is CheckVerdict.COUNTS
+    strict = replace(evidence, is_strict=True, restart_timeout_s=0)
+    assert judge_failure(strict) is CheckVerdict.COUNTS
+
+
+def test_the_last_server_of_a_tcp_pool_may_restart():
+    assert judge_failure(replace(REFUSED, is_strict=True)) is CheckVerdict.RESTARTING
+    assert judge_failure(replace(REFUSED, is_strict=True, is_last=False)) is CheckVerdict.COUNTS
 
 
 @pytest.mark.parametrize(
