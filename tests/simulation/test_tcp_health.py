@@ -14,6 +14,7 @@ from tests.simulation.helpers import (
     FAILOVER_S,
     RETURN_S,
     SERVERS_LOST_S,
+    SPREAD_S,
     alert_at_once,
     configure,
     dns_region,
@@ -207,3 +208,26 @@ def test_a_strict_tcp_pool_gets_no_time_to_restart(new_cluster):
     start(cluster)
     cluster.kill("dublin-web-1")
     cluster.until(lambda: answers(cluster) == ("virginia", "dublin"), LOST_S)
+
+
+def test_a_manual_failback_waits_and_then_keeps_clients_from_the_pool(new_cluster):
+    cluster = mail_sites(new_cluster, {"failback": "manual", "failover_delay": "10s"})
+    cluster.file("dublin.yaml").append("balancer/listen", {"address": "0.0.0.0:81", "tcp": "web"})
+    start(cluster)
+    other_pool = hold_connection(cluster, RECEIVER, "dublin-a", 81)
+    cluster.kill("dublin-web-1")
+    stays(cluster, ("dublin", "dublin"), for_s=10)
+    cluster.until(lambda: answers(cluster) == ("virginia", "dublin"), LOST_S)
+
+    cluster.start("dublin-web-1")
+    stays(cluster, ("virginia", "dublin"), for_s=2 * RETURN_S)
+    assert hold_connection(cluster, RECEIVER, "dublin-a", SMTP_PORT).is_set()
+    assert not other_pool.is_set()
+
+    cluster.output("undrain", f"{MAIL}@dublin")
+    cluster.until(lambda: answers(cluster) == ("dublin", "dublin"), RETURN_S)
+    cluster.wait(SPREAD_S)
+    closed = hold_connection(cluster, RECEIVER, "dublin-a", SMTP_PORT)
+    assert not closed.is_set()
+    cluster.output("drain", f"{MAIL}@dublin")
+    cluster.until(closed.is_set, RETURN_S)

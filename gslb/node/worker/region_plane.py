@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from functools import partial
 
 from gslb.balancer.proxy.proxy import Proxy
-from gslb.balancer.proxy.regions.local_service import is_held_as_a_whole, must_all_clients_leave
+from gslb.balancer.proxy.regions.local_service import closed_tcp_pools, must_all_clients_leave
 from gslb.balancer.proxy.reports.channel import ControlChannel
 from gslb.balancer.proxy.tcp.forwarder import Forwarder
 from gslb.common.socket_watch import SocketWatch
@@ -94,7 +94,7 @@ class RegionPlane(DataPlane):
                 lambda: proxy.pools,
                 self._listeners.clients,
                 proxy.meter,
-                lambda: is_held_as_a_whole(proxy.failover.regions),
+                lambda: closed_tcp_pools(proxy.failover.regions),
                 lambda: must_all_clients_leave(proxy.failover.regions),
             )
             # Its access rules must apply to the first connection.

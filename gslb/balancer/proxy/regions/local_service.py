@@ -6,6 +6,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from gslb.balancer.proxy.regions.facts import KnownRegions, RequestFacts, RequestSite
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.http.probe_token import probe_tokens
@@ -43,15 +45,26 @@ def _keeps_sessions(service: str, regions: KnownRegions) -> bool:
     return bool(regions.status.session_share and (own is None or own.session_share))
 
 
-def is_held_as_a_whole(regions: KnownRegions) -> bool:
-    """Whether the whole region is held, and has not served last for any service."""
-    services, status = regions.plan.services, regions.status
-    if status.session_share or not is_held(regions):
-        return False
-    remaining = (
-        without_held(services[name], None, status) for name in status.held.keys() & services.keys()
-    )
-    return not any(each is not None and regions.here in each.regions for each in remaining)
+def closed_tcp_pools(regions: KnownRegions) -> Collection[str]:
+    """Return the TCP pools that clients must not reach, because this region is held (rule 34).
+
+    These are all if the whole region is held, and otherwise those whose services have all moved.
+    A service for which the region has served last hasn't moved.
+    """
+    plan, status = regions.plan, regions.status
+    if plan.balancer is None or not is_held(regions):
+        return ()
+    served_last = {
+        name
+        for name in status.held.keys() & plan.services.keys()
+        if (remaining := without_held(plan.services[name], None, status)) is not None
+        and regions.here in remaining.regions
+    }
+    if not (status.session_share or served_last):
+        return plan.balancer.tcp_pools
+    moved = moved_services(regions) - served_last
+    by_pool = PoolServices.of(plan).by_pool
+    return {pool for pool in plan.balancer.tcp_pools if by_pool[pool] and by_pool[pool] <= moved}
 
 
 def must_all_clients_leave(regions: KnownRegions) -> bool:

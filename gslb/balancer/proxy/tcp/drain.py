@@ -6,6 +6,8 @@ servers need their database for the requests that they still serve, and have no 
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from gslb.balancer.routing.pool_services import internal_pools
 from gslb.http.client_address import parse_address
 from gslb.model import Address, Plan
@@ -23,6 +25,7 @@ class TcpDrain:
         self._internal_pools: set[str] = set()
         self._server_addresses: set[Address | None] = set()
         self._leaving_since: float | None = None
+        self._closed_pools: Collection[str] = ()
 
     def configure(self, plan: Plan) -> None:
         if plan.balancer is None or not plan.balancer.tcp_pools:
@@ -35,14 +38,19 @@ class TcpDrain:
         """Whether a connection belongs to the application, and not to one of its clients."""
         return pool in self._internal_pools or source in self._server_addresses
 
-    def update(self, now: float, *, must_clients_leave: bool) -> None:
+    def update(
+        self, now: float, closed_pools: Collection[str], *, must_clients_leave: bool
+    ) -> None:
+        self._closed_pools = closed_pools
         if not must_clients_leave:
             self._leaving_since = None
         elif self._leaving_since is None:
             self._leaving_since = now
 
-    def must_close(self, opened_at: float, now: float) -> bool:
+    def must_close(self, pool: str, opened_at: float, now: float) -> bool:
         """Whether the time is up for a client's connection."""
+        if pool in self._closed_pools:
+            return True
         if self._leaving_since is None:
             return False
         return opened_at <= self._leaving_since or now - opened_at >= LATE_CONNECTION_S

@@ -16,7 +16,7 @@ import select
 import socket
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
 from aiohappyeyeballs import start_connection
@@ -64,7 +64,7 @@ class Forwarder:
         pools: Returns the worker's current pools, by name.
         clients: The connections of all listeners of the worker.
         meter: Counts the outcomes of the connections.
-        is_closed: Returns whether new connections of clients must not reach the region's servers.
+        closed_pools: Returns the pools whose servers clients must not reach.
         must_clients_leave: Returns whether a drain of the region has reached its last session.
     """
 
@@ -73,10 +73,10 @@ class Forwarder:
         pools: Callable[[], Mapping[str, ProxyPool]],
         clients: ClientConnections,
         meter: RequestMeter,
-        is_closed: Callable[[], bool] = lambda: False,
+        closed_pools: Callable[[], Collection[str]] = tuple,
         must_clients_leave: Callable[[], bool] = lambda: False,
     ) -> None:
-        self.is_closed = is_closed
+        self.closed_pools = closed_pools
         self._must_clients_leave = must_clients_leave
         self.drain = TcpDrain()
         self.meter = meter
@@ -136,7 +136,7 @@ class Forwarder:
     def _sweep(self) -> None:
         self._timer = self.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
         self.drain.update(
-            self.clock(), must_clients_leave=self._must_clients_leave() or self.is_closed()
+            self.clock(), self.closed_pools(), must_clients_leave=self._must_clients_leave()
         )
         self._sweeper.start(self._sweep_sessions)
 
@@ -326,7 +326,7 @@ class TcpSession:
         result = "no_server"
         timeouts = self._timeouts
         attempts = self._pool.state.pool.retries.attempts
-        if self._forwarder.is_closed() and not self.is_internal:
+        if self.pool_name in self._forwarder.closed_pools() and not self.is_internal:
             attempts = 0
         for attempt in range(1, attempts + 1):
             server = self._pool.pick(key, self._forwarder.clock(), tried)
@@ -497,7 +497,9 @@ class TcpSession:
             self._pool.log_closing(self._server)
             is_single = self._pool.state.pool.single_active
             relay.abort(Ending.SINGLE_ACTIVE if is_single else Ending.CLOSE_ON_DOWN)
-        elif not self.is_internal and self._forwarder.drain.must_close(self._started_at, now):
+        elif not self.is_internal and self._forwarder.drain.must_close(
+            self.pool_name, self._started_at, now
+        ):
             relay.abort(Ending.DRAIN)
         elif relay.active:
             relay.active = False
