@@ -13,6 +13,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.region import BalancerSection
 from gslb.config.validate.hosts import routes_serving
+from gslb.config.validate.reachability import checked_listener
 from gslb.config.validate.urls import takes_all
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.regions.probe_options import ACCEPTED_TIMEOUT_S
@@ -28,6 +29,8 @@ def failover_notes(config: Config, plan: Plan) -> Iterator[str]:
     yield from _note_default_failback(config)
     yield from _note_unlimited_servers(config, plan)
     yield from _note_service_checks(config, plan)
+    yield from _note_listener_checks(config)
+    yield from _note_unnamed_tcp_pools(config)
     yield from _note_health_checks(config)
 
 
@@ -110,6 +113,47 @@ def _note_service_checks(config: Config, plan: Plan) -> Iterator[str]:
         yield (
             f"{some_names(hasty)}: the service's `check` moves the clients before "
             "`restart_timeout` has passed. Give the check a longer `timeout`"
+        )
+
+
+def _note_listener_checks(config: Config) -> Iterator[str]:
+    """Note `tcp` checks of services that our own listener passes, whatever its servers do."""
+    affected: dict[str, set[str]] = {}  # by remedy
+    for name, service in config.services.items():
+        rule = service.check
+        if rule is None or not isinstance(rule.check, TcpCheck) or rule.check.expect:
+            continue
+        for region in sorted(config.balancers.keys() & service.regions):
+            if listener := checked_listener(service, rule, config.regions[region]):
+                remedy = "Use a check that needs a server's response"
+                if listener.pool and not config.balancers[region].pools[listener.pool].role:
+                    remedy = f"Replace it with `tcp_pool: {listener.pool}`"
+                affected.setdefault(remedy, set()).add(name)
+    for remedy, names in affected.items():
+        yield (
+            f"{some_names(names)}: the `tcp` check only connects to gslb's own listener, so it "
+            f"passes even if all servers are down. {remedy}"
+        )
+
+
+def _note_unnamed_tcp_pools(config: Config) -> Iterator[str]:
+    """Note services that would stay in a region without HTTP after the loss of their pool."""
+    regions = {
+        region
+        for region, balancer in config.balancers.items()
+        if not any(route.pool_names for route in balancer.routes)
+        and sum(not balancer.pools[name].role for name in balancer.tcp_pools) > 1
+    }
+    affected = [
+        name
+        for name, service in config.services.items()
+        if len(service.regions) > 1
+        and not (service.check or service.tcp_pool or regions.isdisjoint(service.regions))
+    ]
+    if affected:
+        yield (
+            f"{some_names(affected)}: a region with only TCP pools is up while any of them has a "
+            "server. Name the service's own pool in `tcp_pool`, so that it fails over without it"
         )
 
 

@@ -251,6 +251,28 @@ def _is_forwarded(cluster: ClusterFile, service: ServiceSection) -> bool:
     )
 
 
+def _checked_url(service: ServiceSection, rule: CheckRule, region: RegionFile) -> str:
+    """A check connects to the region's host, but takes its scheme and port from its own URL."""
+    destination = service.urls.get(region.region) or region.url
+    requested = urlsplit(rule.url or destination)
+    host = urlsplit(destination).hostname or ""
+    return f"{requested.scheme}://{host_port(host, port_of(requested))}"
+
+
+def checked_listener(
+    service: ServiceSection, rule: CheckRule, region: RegionFile
+) -> Listener | None:
+    """Return the listener of a region's balancer that a service's check connects to, if any."""
+    assert region.balancer is not None
+    url = _checked_url(service, rule, region)
+    own = set(service.addresses.get(region.region, ()))
+    if own <= set(region.addresses):
+        return _listener_at(region, url)
+    # Its own addresses may lead past the balancer, so a wildcard listener proves nothing.
+    exact = {host_port(address, port_of(urlsplit(url))) for address in own}
+    return next((one for one in region.balancer.listen if one.address in exact), None)
+
+
 def _check_conflict(
     cluster: ClusterFile, name: str, region: RegionFile, *, has_keys: bool
 ) -> Conflict | None:
@@ -259,13 +281,9 @@ def _check_conflict(
     rule = service.check
     assert rule is not None
 
-    # The check connects to the region's host, but takes its scheme and port from its own URL.
     own_url = service.urls.get(region.region, "")
-    destination = urlsplit(own_url or region.url)
     requested = urlsplit(rule.url or own_url or region.url)
-    port = port_of(requested)
-    url = f"{requested.scheme}://{host_port(destination.hostname or '', port)}"
-
+    url = _checked_url(service, rule, region)
     listener = _listener_at(region, url)
     if (
         listener is None

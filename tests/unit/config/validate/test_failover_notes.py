@@ -19,7 +19,9 @@ def check(tmp_path):
     def run(*service, east=EAST):
         cluster = changed("gslb.yaml", NEAREST, "\n    ".join(service))
         before = loaded(tmp_path)
-        return added_notes(before, loaded(tmp_path, {"gslb.yaml": cluster, "east.yaml": east}))
+        added = added_notes(before, loaded(tmp_path, {"gslb.yaml": cluster, "east.yaml": east}))
+        # If east has only TCP pools, west can't forward HTTP requests there.
+        return [note for note in added if not note.startswith("west: requests for unlisted")]
 
     return run
 
@@ -81,3 +83,26 @@ def test_a_service_check_that_gives_up_during_a_restart(check):
     [note] = check("check: {type: http}", east=east)
     assert "longer `timeout`" in note
     assert check("check: {type: http, timeout: 21s}", east=east) == []
+
+
+def test_a_tcp_check_that_only_sees_our_listener(check):
+    through = 'check: {type: tcp, url: "http://www.example.com:81"'
+    [note] = check(NEAREST, through + "}", east=WITH_TCP)
+    assert note.startswith("www.example.com: the `tcp` check only connects to gslb's own listener")
+    assert note.endswith("`tcp_pool: web`")
+    assert check(NEAREST, through + ", expect: '220'}", east=WITH_TCP) == []
+    assert check(NEAREST, through + "}") == []
+    past_it = "addresses: {east: [198.51.100.20]}"
+    assert check(NEAREST, through + "}", past_it, east=WITH_TCP) == []
+
+    [note] = check(NEAREST, "check: {type: tcp}")
+    assert note.endswith("needs a server's response")
+
+
+def test_a_service_that_names_none_of_several_tcp_pools(check):
+    assert check(NEAREST, east=WITH_TCP) == []
+    east = WITH_TCP.replace("tcp: web}", 'tcp: web}, {address: "0.0.0.0:82", tcp: two}')
+    east += "    two: {servers: [{host: 10.0.0.9, port: 25}]}\n"
+    [note] = check(NEAREST, east=east)
+    assert note.startswith("www.example.com: a region with only TCP pools")
+    assert check(NEAREST, "check: {type: tcp, expect: '220'}", east=east) == []
