@@ -24,6 +24,7 @@ from tests.simulation.helpers import (
     start,
 )
 from tests.simulation.programs import HTTP_PORT, Server
+from tests.simulation.trace import NEAREST
 from tests.support.clusters.sandbox import ROOT
 
 MAIL = "mail.example.com"
@@ -231,3 +232,14 @@ def test_a_manual_failback_waits_and_then_keeps_clients_from_the_pool(new_cluste
     assert not closed.is_set()
     cluster.output("drain", f"{MAIL}@dublin")
     cluster.until(closed.is_set, RETURN_S)
+
+
+def test_requests_for_other_hosts_do_not_fail_over_with_mail(new_cluster):
+    cluster = mail_sites(new_cluster, {"regions": ["dublin", "mumbai"]}, region_count=3)
+    file = cluster.file("gslb.yaml")
+    file.set("services", dict(sorted(file.get("services").items())))  # mail comes first
+    file.update(f"services/{NEAREST}", regions=["dublin", "virginia"])
+    start(cluster)
+    cluster.kill("dublin-web-2")
+    cluster.wait(LOST_S)
+    assert cluster.get("dublin", host="other.example.org").body == b"virginia-web-2"

@@ -65,12 +65,13 @@ def compile_region_failover(
         return RegionFailoverRule(mode)
     movable: dict[str, Service] = {}
     servers: dict[str, Server] = {}
-    # A host that several services share goes with the first, and must not follow a leader by chance.
-    leaders_last = sorted(services.items(), key=lambda item: follows_leader(item[1].chain))
+    # A host that several services share goes with the first, and must not follow a leader or a
+    # TCP pool by chance.
+    ordered = sorted(
+        services.items(), key=lambda item: (bool(item[1].tcp_pool), follows_leader(item[1].chain))
+    )
     local = {
-        name: service
-        for name, service in leaders_last
-        if not service.home and region in service.regions
+        name: service for name, service in ordered if not service.home and region in service.regions
     }
     for name, service in local.items():
         others = tuple(
