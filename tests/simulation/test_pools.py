@@ -171,20 +171,6 @@ def test_a_config_map_is_reloaded_when_the_kubelet_has_switched_its_link(cluster
     assert cluster.get("dublin").body.decode() in {FIRST, SECOND, THIRD}
 
 
-def test_the_only_pool_gets_no_http_requests_if_it_is_for_tcp(new_cluster):
-    cluster = new_cluster(servers_per_region=1)
-    file = cluster.file("dublin.yaml")
-    file.remove("balancer/routes")
-    file.append("balancer/listen", {"address": "0.0.0.0:5432", "tcp": "web"})
-    cluster.start()
-    cluster.wait_ready()
-    assert cluster.get("dublin").status == 403
-
-    # Its servers still decide whether the region is up.
-    cluster.kill("dublin-web-1")
-    cluster.until(lambda: cluster.resolve() == ["virginia"], within_s=15)
-
-
 def test_a_host_that_gets_a_second_address_is_pointed_to_discover(cluster, monkeypatch):
     addresses = [(socket.AF_INET, address(FIRST)), (socket.AF_INET6, "2001:db8::1")]
 

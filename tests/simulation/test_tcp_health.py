@@ -5,6 +5,7 @@ import re
 import pytest
 from ruamel.yaml import YAML
 
+from gslb.health.regions.observed_weight import AWAY_MIN_S
 from gslb.health.regions.serving import SERVER_CHECK_DELAY_S
 from gslb.tools.demo.clients import get
 from tests.simulation.cluster import RECEIVER, address
@@ -159,6 +160,7 @@ def test_mail_stays_while_the_web_servers_die_and_return(new_cluster, mail):
     assert answers(cluster) == ("dublin", "virginia")
     assert not hold_connection(cluster, RECEIVER, "dublin-a", SMTP_PORT).is_set()
 
+    cluster.wait(AWAY_MIN_S)  # so that the region gets a slow start
     cluster.start("dublin-web-2")
     for _ in range(15):
         cluster.wait(1)
