@@ -245,3 +245,14 @@ def test_requests_for_other_hosts_do_not_fail_over_with_mail(new_cluster):
     cluster.kill("dublin-web-2")
     cluster.wait(LOST_S)
     assert cluster.get("dublin", host="other.example.org").body == b"virginia-web-2"
+
+
+def test_explain_does_not_say_that_clients_stay_where_the_service_is_down(new_cluster):
+    cluster = mail_sites(new_cluster)
+    start(cluster)
+    cluster.kill("dublin-web-1")
+    for _ in range(30):  # one client has an old answer
+        hold_connection(cluster, RECEIVER, "dublin-a", SMTP_PORT)
+    text = " ".join(cluster.output("explain", MAIL, "--client", BERLIN).split())
+    assert "dublin is down" in text
+    assert "stay in dublin" not in text
