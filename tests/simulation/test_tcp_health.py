@@ -247,7 +247,7 @@ def test_requests_for_other_hosts_do_not_fail_over_with_mail(new_cluster):
     assert cluster.get("dublin", host="other.example.org").body == b"virginia-web-2"
 
 
-def test_explain_does_not_say_that_clients_stay_where_the_service_is_down(new_cluster):
+def test_no_command_says_that_clients_stay_where_the_service_is_down(new_cluster):
     cluster = mail_sites(new_cluster)
     start(cluster)
     cluster.kill("dublin-web-1")
@@ -256,3 +256,4 @@ def test_explain_does_not_say_that_clients_stay_where_the_service_is_down(new_cl
     text = " ".join(cluster.output("explain", MAIL, "--client", BERLIN).split())
     assert "dublin is down" in text
     assert "stay in dublin" not in text
+    assert "stay in dublin" not in " ".join(cluster.output("status", exit_code=1).split())

@@ -28,7 +28,7 @@ from gslb.control.problems.stays import STAYS, STAYS_MAX, StayNote, StayRow, sta
 from gslb.health.passive.client_errors import DeliveredVotes
 from gslb.health.passive.spillover_controller import Phase
 from gslb.health.regions.region_reports import FRESH_S, POOLS, SERVED_PER_S, pool_reports
-from gslb.model import Plan, PoolSpillover, ServicePool, Status
+from gslb.model import Plan, PoolSpillover, ServicePool, State, Status
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -74,6 +74,7 @@ class SpilloverMonitor(Component):
         self._logged: dict[ServicePool, tuple[Phase, float]] = {}
         self._has_spillover = False
         self._returning_fast: set[str] = set()  # the pools for which that was logged
+        self._publisher = publisher
         publisher.on(RequestSamples, self._receive)
 
     def configure(self, plan: Plan) -> None:
@@ -152,7 +153,13 @@ class SpilloverMonitor(Component):
         """Return why clients stay in failing regions, once for each service and pool of these."""
         reports = {node.node: node.get(STAYS) for node in self._members.alive(time.monotonic())}
         reports[self._context.node] = tuple(self._stay_rows())
-        return stay_notes(reports, self._plans.config, self._context.unix_s())
+        # A region doesn't check itself, and so doesn't know that a service has left it.
+        return [
+            note
+            for note in stay_notes(reports, self._plans.config, self._context.unix_s())
+            if (health := self._publisher.status.of(note.service, note.region)) is None
+            or health.state is not State.DOWN
+        ]
 
     def _log_spillover(self) -> None:
         """Emit one event when the first service spills over, and one when the last has returned."""

@@ -124,14 +124,7 @@ class ClusterMonitor(Component):
     def describe_spillovers(self, service: str) -> list[str]:
         """Say where the clients of a service's failing regions go, or why they stay."""
         moves = describe_spillovers(self._facts([], time.monotonic()), service)
-        # A region doesn't check itself, and so doesn't know that a service has left it.
-        stays = (
-            stay.text
-            for stay in self._problems.stays()
-            if stay.service == service
-            if (health := self._publisher.status.of(service, stay.region)) is None
-            or health.state is not State.DOWN
-        )
+        stays = (stay.text for stay in self._problems.stays() if stay.service == service)
         return [*moves, *dict.fromkeys(stays)]
 
     def forwarding_regions(self, service: str) -> set[str]:
