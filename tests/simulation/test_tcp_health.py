@@ -1,5 +1,6 @@
 """Regions and services fail over by the state of TCP pools."""
 
+import asyncio
 import re
 
 import pytest
@@ -88,7 +89,15 @@ class MailServer(Server):
     port = SMTP_PORT
 
     def accept(self, transport):
-        transport.write(b"220 ready\r\n")
+        transport.set_protocol(_SmtpSession(transport))
+
+
+class _SmtpSession(asyncio.Protocol):
+    def __init__(self, transport):
+        self._transport = transport
+
+    def data_received(self, data):
+        self._transport.write(b"220 ready\r\n" if data.startswith(b"PROXY ") else b"221 bye\r\n")
 
 
 def mail_sites(new_cluster, mail=(), **topology):

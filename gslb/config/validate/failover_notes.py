@@ -22,6 +22,7 @@ from gslb.steering.policies.failover import Failover
 from gslb.steering.restrictions import follows_leader
 
 MYSQL_PORT = 3306
+SMTP_PORTS = frozenset({25, 465, 587})
 
 
 def failover_notes(config: Config, plan: Plan) -> Iterator[str]:
@@ -31,6 +32,7 @@ def failover_notes(config: Config, plan: Plan) -> Iterator[str]:
     yield from _note_service_checks(config, plan)
     yield from _note_listener_checks(config)
     yield from _note_unnamed_tcp_pools(config)
+    yield from _note_open_relays(config)
     yield from _note_health_checks(config)
 
 
@@ -154,6 +156,23 @@ def _note_unnamed_tcp_pools(config: Config) -> Iterator[str]:
         yield (
             f"{some_names(affected)}: a region with only TCP pools is up while any of them has a "
             "server. Name the service's own pool in `tcp_pool`, so that it fails over without it"
+        )
+
+
+def _note_open_relays(config: Config) -> Iterator[str]:
+    """Note mail servers that can't tell clients from the node, which is often in `mynetworks`."""
+    affected = [
+        f"{region}/{name}"
+        for region, balancer in config.balancers.items()
+        for name in sorted(balancer.tcp_pools)
+        if "proxy_protocol" not in balancer.pools[name].model_fields_set
+        and any(server.port in SMTP_PORTS for server in balancer.pools[name].servers)
+    ]
+    if affected:
+        yield (
+            f"{some_names(affected)}: the mail servers see the node's address for all clients. If "
+            "they trust it, anybody can relay mail. Write `proxy_protocol: v1` and enable it at "
+            "the servers, or `proxy_protocol: null` to accept that"
         )
 
 

@@ -62,6 +62,14 @@ def test_a_check_that_never_logs_in_to_mysql(check, east, count):
     assert [note[:15] for note in check(east=east)] == ["east/web: MySQL"] * count
 
 
+def test_mail_servers_that_do_not_see_their_clients(check):
+    mail = WITH_TCP.replace("port: 80", "port: 25")
+    [note] = check(east=mail)
+    assert note.startswith("east/web: the mail servers see the node's address")
+    for choice in "v1", "null":
+        assert check(east=f"{mail}      proxy_protocol: {choice}") == []
+
+
 def test_a_pool_that_only_seems_strict(check):
     [note] = check(east=EAST + CAUTIOUS)
     assert note.startswith("east/web: despite `initial: down`")
@@ -102,7 +110,7 @@ def test_a_tcp_check_that_only_sees_our_listener(check):
 def test_a_service_that_names_none_of_several_tcp_pools(check):
     assert check(NEAREST, east=WITH_TCP) == []
     east = WITH_TCP.replace("tcp: web}", 'tcp: web}, {address: "0.0.0.0:82", tcp: two}')
-    east += "    two: {servers: [{host: 10.0.0.9, port: 25}]}\n"
+    east += "    two: {servers: [{host: 10.0.0.9, port: 993}]}\n"
     [note] = check(NEAREST, east=east)
     assert note.startswith("www.example.com: a region with only TCP pools")
     assert check(NEAREST, "check: {type: tcp, expect: '220'}", east=east) == []
