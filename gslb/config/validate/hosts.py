@@ -28,7 +28,7 @@ def check_hosts(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]
         balancer = source.balancer
         if source.model is None or balancer is None:
             continue
-        if any(listener.pool for listener in balancer.listen):
+        if balancer.tcp_pools:
             continue  # a service may use only TCP
         hosts = {host for route in balancer.routes for host in route.match.host_patterns}
         if not hosts:

@@ -348,8 +348,7 @@ def _route_conflict(rule: CheckRule, service: str, region: RegionFile) -> Confli
 
 def _check_pools(document: Document, balancer: BalancerSection) -> None:
     """Report checks of the type ``tls`` that no server of the pool can pass."""
-    # The clients of TCP listeners may speak TLS with the servers.
-    passed_through = {listener.pool for listener in balancer.listen}
+    passed_through = balancer.tcp_pools  # their clients may speak TLS with the servers
     for name, pool in balancer.pools.items():
         if pool.health is None or not isinstance(pool.health.check.request(), Handshake):
             continue

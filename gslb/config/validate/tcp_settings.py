@@ -28,6 +28,7 @@ _UNCHANGED = "the data is forwarded unchanged"
 _NO_QUEUE = "connections don't wait for a full server, so raise its max_connections"
 _ONLY_ATTEMPTS = "only failed connects are retried, at once, up to retries.attempts"
 _ONLY_TUNNEL = "timeouts.tunnel closes idle connections"
+_NEVER_EXCUSED = "with a role or panic: fail, a server that fails its checks is always down"
 
 LISTENER: Table = {
     **_apply("address", "proxy_protocol", "mode", "tcp"),
@@ -86,7 +87,7 @@ def check_tcp_settings(document: Document, balancer: BalancerSection) -> None:
     if document.any_invalid_in(("balancer", "routes")):
         return  # an invalid route may use any pool
     routed = {name for route in balancer.routes for _, name in pools_named(route)}
-    forwarded = {listener.pool for listener in balancer.listen}
+    forwarded = balancer.tcp_pools
     for name, pool in balancer.pools.items():
         path: KeyPath = ("balancer", "pools", name)
         if name in forwarded and name in routed:
@@ -96,6 +97,8 @@ def check_tcp_settings(document: Document, balancer: BalancerSection) -> None:
             waits = (pool.role or pool.single_active) and pool.queue
             _check_keys(document, path, _PRIMARY_POOL if waits else POOL)
             _check_hash_key(document, path, pool)
+            if pool.role or pool.panic == "fail":
+                _check_keys(document, path, {"restart_timeout": _NEVER_EXCUSED})
         if pool.single_active and (name in routed or name not in forwarded):
             message = "single_active is for pools that only TCP listeners use"
             remedy = "for HTTP, give each server another priority"

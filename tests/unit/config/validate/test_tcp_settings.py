@@ -60,6 +60,8 @@ def region(pool="", listener="", route="pool: web"):
         ("queue: {size: 5}", "queue", "max_connections"),
         (PRIMARY + ", queue: {size: 5, timeout: 1s}", "queue.timeout", "timeouts.primary"),
         (PRIMARY + ", queue: false", "queue", "max_connections"),
+        (PRIMARY + ", restart_timeout: 5s", "restart_timeout", "always down"),
+        ("panic: fail, restart_timeout: 5s", "restart_timeout", "always down"),
         ("algorithm: {maglev: {key: path}}", "algorithm", "client_ip"),
     ],
 )
