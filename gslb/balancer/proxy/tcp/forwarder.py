@@ -242,6 +242,7 @@ class TcpSession:
     waits_since = None
 
     __slots__ = (
+        "_accepted_at",
         "_client",
         "_connect_timeout",
         "_deadline",
@@ -272,7 +273,8 @@ class TcpSession:
         self.is_internal = forwarder.drain.is_internal(
             self.pool_name, parse_address(source) or NOBODY
         )
-        self._started_at = forwarder.clock()
+        self._accepted_at = forwarder.clock()
+        self._started_at = self._accepted_at  # or when its last wait for a server has ended
         self._timeouts = forwarder.timeouts[self.pool_name]
         self._deadline = self._started_at + self._timeouts.tunnel_s
         self._server: Server | None = None
@@ -542,7 +544,7 @@ class TcpSession:
         forwarder.clients.remove(self)
 
         relay = self._relay
-        seconds = forwarder.clock() - self._started_at
+        now = forwarder.clock()
         if relay is not None:
             self._count_bytes(relay)
 
@@ -550,7 +552,7 @@ class TcpSession:
             pool.ended(server)
             first_cell = pool.servers[server.id]
             pool.cells[first_cell + _STATUS_2XX_CELL] += 1
-            pool.cells[first_cell + TOOK_US] += int(seconds * MICROSECONDS)
+            pool.cells[first_cell + TOOK_US] += int((now - self._started_at) * MICROSECONDS)
             self._server = None
 
         log_connection(
@@ -561,7 +563,7 @@ class TcpSession:
             tries=self._tries,
             sent_bytes=relay.sent.bytes_moved if relay else 0,
             received_bytes=relay.received.bytes_moved if relay else 0,
-            seconds=seconds,
+            seconds=now - self._accepted_at,
         )
 
 

@@ -823,6 +823,21 @@ async def test_a_connection_waits_for_the_next_primary(start, server, refusing_p
         writer.close()
 
 
+async def test_the_logged_duration_includes_the_wait_for_a_primary(start, server, access_log):
+    pool = replace(pool_of([(await server()).port]), role="primary")
+    running = await start(pool, access_log=replace(access_log, format="{seconds}"))
+    primary_is(running, None)
+    reader, writer = await connect(running)
+    await until(lambda: running.forwarder.sessions and running.count("gslb_http_queue_waiting"))
+    running.forwarder.clock = lambda: time.monotonic() + 100
+    primary_is(running, "web-1")
+    await whole(reader, writer, b"a")
+    writer.close()
+    await until(lambda: not running.forwarder.active)
+    (seconds,) = await logged_lines(running)
+    assert float(seconds) >= 100
+
+
 async def test_waiting_connections_are_limited_in_number_and_time(start, server):
     pool = pool_of([(await server()).port])
     running = await start(replace(pool, role="primary", queue=Queue(size=1)))
