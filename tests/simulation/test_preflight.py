@@ -293,6 +293,22 @@ def test_public_tcp_listeners_are_compared_and_tried(new_cluster):
     assert "no public TCP listener" in result["findings"][1]["text"]
 
 
+def test_the_listener_of_a_tcp_pool_that_a_service_names_is_public(new_cluster):
+    """It may be on a private address behind NAT."""
+    cluster = new_cluster(servers_per_region=1)
+    configure(cluster)
+    share_cookie_key(cluster)
+    add_service(cluster, PAY, regions=["dublin", "virginia"], tcp_pool="mq")
+    for region, port in {"dublin": 5001, "virginia": 5002}.items():
+        file = cluster.file(f"{region}.yaml")
+        servers = [{"host": address(f"{region}-web-1"), "port": 80}]
+        file.add("balancer/pools/mq", {"servers": servers})
+        listener = {"address": f"127.0.0.1:{port}", "tcp": "mq"}
+        file.set("balancer/listen", [*file.get("balancer/listen"), listener])
+    start(cluster)
+    assert "tcp/virginia/5001" in findings(cluster)
+
+
 def test_clients_that_have_nowhere_to_go(new_cluster):
     cluster = new_cluster()
     add_service(cluster, PAY, regions=["virginia"])

@@ -75,12 +75,15 @@ def public_tcp_listeners(config: Config, plan: Plan, region: str) -> list[tuple[
     balancer = config.balancers.get(region)
     if balancer is None:
         return []
-    if all(one.pool for one in balancer.listen):
-        public = [one for one in balancer.listen if not one.address.startswith(UNIX)]
-    else:
-        reachable = reachable_listeners(balancer.listen, plan.regions[region])
-        public = [one for one in reachable if one.pool and not balancer.pools[one.pool].role]
-    return [split_host_port(one.address) for one in public]
+    reachable = list(reachable_listeners(balancer.listen, plan.regions[region]))
+    named = {one.tcp_pool for one in plan.services.values() if region in one.region_names}
+    return [
+        split_host_port(one.address)
+        for one in balancer.listen
+        if one.pool
+        and not (one.address.startswith(UNIX) or balancer.pools[one.pool].role)
+        and (one in reachable or one.pool in named)
+    ]
 
 
 def requested_hosts(service: Service, section: ServiceSection) -> list[str]:
