@@ -59,9 +59,10 @@ def _note_addresses(config: Config) -> Iterator[str]:
             for address in addresses:
                 regions_at[address] = [*dict.fromkeys((*regions_at.get(address, ()), region_name))]
         if service.addresses and service.check is None:
+            remedy = "Replace `tcp_pool` with" if service.tcp_pool else "Give it"
             yield (
                 f"{name}: nothing checks its own addresses in {', '.join(service.addresses)}. "
-                "Give it a `check`"
+                f"{remedy} a `check`"
             )
     private = list(filter(is_private, regions_at))
     if len(private) < len(regions_at):

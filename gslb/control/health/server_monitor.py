@@ -109,7 +109,7 @@ class WatchedServer:
         new: Whether it must pass a check before it gets requests.
         health: Its check.
         is_checked_directly: Whether the check connects to the port that requests use.
-        is_strict: Whether its failed checks are never ignored.
+        is_strict: Whether its failed checks are never ignored, except for `restart_timeout`.
         has_passed: Whether it has ever passed a check at this address.
         accepts: False unless it may accept connections, as far as its last check can tell.
         role: None unless its pool has a role.
