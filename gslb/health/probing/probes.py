@@ -173,10 +173,7 @@ def _forwarding_fields(fields: dict[str, str], scheme: str) -> dict[str, str]:
 async def _open_connection(
     target: ProbeTarget, context: ssl.SSLContext | None
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Connect in the same way as requests do: with a PROXY header and TLS, if configured.
-
-    The PROXY header names no client (LOCAL or UNKNOWN).
-    """
+    """Connect in the same way as requests do: with a PROXY header and TLS, if configured."""
     parts = urlsplit(target.url)
     host = parts.hostname or ""
     default_port = 80 if context is None and parts.scheme == "http" else 443
@@ -187,13 +184,25 @@ async def _open_connection(
         if target.notes.on_connect is not None:
             target.notes.on_connect()
         if target.proxy_protocol:
-            writer.write(encode(target.proxy_protocol, ConnectionAddresses()))
+            writer.write(_proxy_header(target.proxy_protocol, writer))
         if context is not None:
             await writer.start_tls(context, server_hostname=target.server_name or host)
     except BaseException:
         writer.transport.abort()
         raise
     return reader, writer
+
+
+def _proxy_header(version: str, writer: asyncio.StreamWriter) -> bytes:
+    """Return the header of a check, as HAProxy sends it.
+
+    Version 2 has the command LOCAL for checks. Version 1 names the ends of the check's own
+    connection, because servers such as Postfix refuse UNKNOWN (section 2.1 of the specification).
+    """
+    local, peer = writer.get_extra_info("sockname"), writer.get_extra_info("peername")
+    if version == "v1" and isinstance(local, tuple) and isinstance(peer, tuple):
+        return encode(version, ConnectionAddresses(local[0], local[1], peer[0], peer[1]))
+    return encode(version, ConnectionAddresses())
 
 
 def _has_gap(transport: asyncio.BaseTransport) -> bool:

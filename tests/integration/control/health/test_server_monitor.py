@@ -1,6 +1,7 @@
 """Where the health checks of a configured pool connect to."""
 
 import asyncio
+import re
 import ssl
 import tempfile
 
@@ -44,7 +45,9 @@ async def test_a_check_on_another_port_is_plain(tmp_path, backend, options):
 async def test_a_check_that_names_the_servers_port_connects_as_requests_do(tmp_path, backend):
     servers = f"servers: [{{host: 127.0.0.1, port: {backend.port}}}], proxy_protocol: v1"
     await probe(tmp_path, f"{servers}, health: {{type: http, port: {backend.port}}}")
-    assert backend.heads[0].startswith(b"PROXY ")
+    # Postfix refuses "PROXY UNKNOWN".
+    header = rb"PROXY TCP4 127.0.0.1 127.0.0.1 \d+ %d\r\n" % backend.port
+    assert re.match(header, backend.heads[0])
 
 
 @pytest.mark.parametrize(
