@@ -430,6 +430,7 @@ class PoolSection(Section):
         is_given = self.model_fields_set
         conflicts = {
             "role": (self.role, "gslb chooses the server, and not the check"),
+            "health": (self.health is None, "only a check can choose another server"),
             "algorithm": ("algorithm" in is_given, "`priority` chooses the server"),
             "breaker": (self.breaker, "all workers and nodes must choose the same server"),
             "panic_threshold": (self.panic_threshold, "the servers must never share the clients"),

@@ -23,6 +23,7 @@ def test_it_closes_the_connections_of_a_server_that_is_down(tmp_path):
         "breaker: {}",
         "panic_threshold: 50%",
         "slow_start: {}",
+        "health: none",
         "close_on_down: false",
         "role: primary\n      health: {type: http}",
     ],
