@@ -37,7 +37,7 @@ def self_report(
     - "up" otherwise.
 
     Pools with a `role` and their routes don't count. All regions use the same primary, so clients
-    would gain nothing from moving.
+    would gain nothing from moving. Without HTTP pools, one such pool keeps the region up.
 
     `healthy` is `Status.healthy`. Breakers don't change it or the state: it takes new
     requests to end them, and a region that reports no servers gets none.
@@ -45,7 +45,8 @@ def self_report(
     `withdrawn` is present if `Status.is_withdrawn`. Unlike the state, it says nothing about the region.
 
     `with_pools` adds `pools`, with an array for each `PoolReport`, and `tcp_pools_down`, with the
-    TCP pools that have no usable server. Each is left out while there is nothing to report.
+    TCP pools that have no usable server. The first is left out while there is nothing to report,
+    and the second in a region without TCP listeners.
     """
     pools = _counted_pools(balancer)
     usable = usable_counts(balancer, status)
@@ -59,8 +60,8 @@ def self_report(
         report[WITHDRAWN.name] = True
     if with_pools and status.pool_spillover:
         report[POOLS.name] = for_probes(pool_reports(status.pool_spillover))
-    if with_pools and (down := _tcp_pools_down(balancer, status)):
-        report[TCP_POOLS_DOWN.name] = down
+    if with_pools and balancer.tcp_pools:
+        report[TCP_POOLS_DOWN.name] = _tcp_pools_down(balancer, status)
     return json.dumps(report).encode() + b"\n"
 
 
@@ -101,7 +102,7 @@ def spare_pools(balancer: Balancer, status: Status) -> set[str]:
 def _can_serve(balancer: Balancer, usable: Mapping[str, int]) -> bool:
     """Whether the region can serve, given the number of usable servers of each counted pool."""
     if balancer.tcp_pools and not routed_pools(balancer):
-        return any(usable.values()) or not usable  # it is empty if all of them have a role
+        return any(usable.values()) or not usable  # it is empty if one of them has a role
     pools_by_route = [route.pools for route in balancer.routes if route.takes_any and route.pools]
     pools_by_route = pools_by_route or [(pool.name,) for pool in routed_pools(balancer)]
     counted = [names for names in pools_by_route if all(name in usable for name in names)]
@@ -127,7 +128,10 @@ def _main_pools(balancer: Balancer) -> list[Pool]:
 
 def _counted_pools(balancer: Balancer) -> list[Pool]:
     """Return the pools that decide the region's state and capacity."""
-    return [pool for pool in _main_pools(balancer) if pool.role is None]
+    pools = _main_pools(balancer)
+    if not routed_pools(balancer) and any(pool.role for pool in pools):
+        return []  # the loss of the replicas must not move the clients of the primary
+    return [pool for pool in pools if pool.role is None]
 
 
 def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str] = ()) -> float:
@@ -143,7 +147,7 @@ def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str
         pool.name: _usable_servers(pool, status, of_pool(pool.name, status.breakers))
         for pool in _counted_pools(balancer)
     }
-    if not usable and _main_pools(balancer):  # all of them have a role
+    if not usable and _main_pools(balancer):  # none counts, because of a role
         return 1.0
     pools = [name for name, servers in usable.items() if servers or name not in leaving]
     total_weight = sum(server.weight for name in pools for server in balancer.pools[name].servers)

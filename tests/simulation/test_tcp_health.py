@@ -23,6 +23,7 @@ from tests.simulation.helpers import (
     explain,
     hold_connection,
     region_status,
+    share_cookie_key,
     start,
 )
 from tests.simulation.programs import HTTP_PORT, Server
@@ -75,6 +76,16 @@ def test_a_region_whose_tcp_pools_all_have_a_role_stays_up(new_cluster):
     assert dns_region(cluster) == "dublin"
 
 
+def test_a_region_with_a_primary_stays_up_without_its_replicas(new_cluster):
+    cluster = tcp_only(new_cluster, 2, health={"type": "http"})
+    cluster.file("dublin.yaml").update("balancer/pools/pool-1", role="primary")
+    cluster.deploy("dublin-a")
+    cluster.output("reload", on="dublin-a")
+    cluster.kill("dublin-web-2")
+    cluster.wait(LOST_S)
+    assert {dns_region(cluster, subnet) for subnet in SUBNETS} == {"dublin"}
+
+
 # Services with a `tcp_pool`
 
 
@@ -97,7 +108,9 @@ class _SmtpSession(asyncio.Protocol):
         self._transport = transport
 
     def data_received(self, data):
-        self._transport.write(b"220 ready\r\n" if data.startswith(b"PROXY ") else b"221 bye\r\n")
+        self._transport.write(
+            b"220 ready\r\n" if data.startswith(b"PROXY TCP4 ") else b"221 bye\r\n"
+        )
 
 
 def mail_sites(new_cluster, mail=(), **topology):
@@ -190,6 +203,18 @@ def test_mail_still_leaves_a_region_without_web_servers(new_cluster, fault):
     cluster.until(lambda: answers(cluster) == ("virginia", "virginia"), LOST_S)
 
 
+def test_mail_follows_the_region_where_an_edge_may_not_see_its_pools(new_cluster):
+    cluster = mail_sites(new_cluster)
+    share_cookie_key(cluster)
+    cluster.deploy()
+    for edge in cluster.topology.edges:
+        (cluster.nodes[edge].config_directory / "cookie.key").write_text("d" * 64)
+    start(cluster)
+    assert answers(cluster) == ("dublin", "dublin")
+    cluster.kill("dublin-web-1", "dublin-web-2")
+    cluster.until(lambda: answers(cluster) == ("virginia", "virginia"), LOST_S)
+
+
 def test_a_delayed_failback_applies_to_mail(new_cluster):
     cluster = mail_sites(new_cluster, {"failback": "after 30s"})
     start(cluster)
@@ -216,10 +241,10 @@ def test_a_restart_of_the_mail_servers_moves_nobody(new_cluster, settings, away_
 
 def test_a_strict_tcp_pool_gets_no_time_to_restart(new_cluster):
     cluster = mail_sites(new_cluster)
-    cluster.file("dublin.yaml").update("balancer/pools/smtp", panic="fail", restart_timeout="1m")
+    cluster.file("dublin.yaml").update("balancer/pools/smtp", panic="fail")
     start(cluster)
     cluster.kill("dublin-web-1")
-    cluster.until(lambda: answers(cluster) == ("virginia", "dublin"), LOST_S)
+    cluster.until(lambda: answers(cluster) == ("virginia", "dublin"), within_s=4)
 
 
 def test_a_manual_failback_waits_and_then_keeps_clients_from_the_pool(new_cluster):

@@ -144,7 +144,8 @@ def _note_unnamed_tcp_pools(config: Config) -> Iterator[str]:
         region
         for region, balancer in config.balancers.items()
         if not any(route.pool_names for route in balancer.routes)
-        and sum(not balancer.pools[name].role for name in balancer.tcp_pools) > 1
+        and len(balancer.tcp_pools) > 1
+        and not all(balancer.pools[name].role for name in balancer.tcp_pools)
     }
     affected = [
         name

@@ -27,6 +27,7 @@ from gslb.health.check import CheckRule, Command, HostCheck, ProbeReply, ProbeRe
 from gslb.health.checks.grpc import GrpcCheck
 from gslb.health.checks.http import HttpCheck
 from gslb.health.regions.probe_options import ProbeOptions
+from gslb.health.regions.quorum import SelfReportState
 from gslb.health.regions.region_check import RegionCheck
 from gslb.health.regions.region_reports import TCP_POOLS_DOWN
 from gslb.health.regions.targets import AddressSet, options_of
@@ -91,9 +92,14 @@ class TcpPoolCheck(RegionCheck):
         if not result.ok:
             return result
         try:
-            is_down = self.pool in TCP_POOLS_DOWN.read(json.loads(reply.body))
+            report = json.loads(reply.body)
+            is_down = self.pool in TCP_POOLS_DOWN.read(report)
         except (ValueError, TypeError, AttributeError):
             return result  # a missing report doesn't mean that anything is down (rule 3)
+        if TCP_POOLS_DOWN.name not in report:  # the node hasn't accepted our token
+            if report.get("state") == SelfReportState.NO_SERVERS:
+                return Result(False, "self-report: the region has no servers left", NO_SERVER)
+            return result
         if is_down:
             return Result(False, f"self-report: pool {self.pool} has no servers left", NO_SERVER)
         return Result(True, f"self-report: pool {self.pool} has servers")

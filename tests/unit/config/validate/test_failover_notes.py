@@ -113,4 +113,6 @@ def test_a_service_that_names_none_of_several_tcp_pools(check):
     east += "    two: {servers: [{host: 10.0.0.9, port: 993}]}\n"
     [note] = check(NEAREST, east=east)
     assert note.startswith("www.example.com: a region with only TCP pools")
+    primary = east.replace("993}]}", "993}], role: primary, health: {type: http}}")
+    assert note in check(NEAREST, east=primary)
     assert check(NEAREST, "check: {type: tcp, expect: '220'}", east=east) == []
