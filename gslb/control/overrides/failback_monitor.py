@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import islice
 
@@ -88,7 +88,8 @@ class FailbackMonitor(Component):
         self._members = members
         self._overrides = overrides
         self._services: list[Service] = []  # those with a manual failback, without region names
-        self._serving = ServingRegions()
+        self._serving = ServingRegions()  # only edges use it
+        self._saved: Mapping[str, Sequence[str]] = {}  # its `by_service` on the disk
         self._lost: set[tuple[str, str]] = set()  # services and regions, at the last evaluation
         self._changed_ms = context.now_ms()
         self._automatic: set[str] = set()  # the other services
@@ -102,7 +103,8 @@ class FailbackMonitor(Component):
         context.directory.restore("serving", self._restore)
 
     def _restore(self, document: JsonObject) -> None:
-        self._serving.restore(from_json(SavedServing, document).regions, time.monotonic())
+        self._saved = from_json(SavedServing, document).regions
+        self._serving.restore(self._saved, time.monotonic())
 
     def configure(self, plan: Plan) -> None:
         followed = {service.name for service in self._services}
@@ -111,6 +113,8 @@ class FailbackMonitor(Component):
             for service in plan.services.values()
             if has_manual_failback(service) and not service.home
         ]
+        if self._context.role != "edge":
+            return
         for service in self._services:
             if service.name in self._automatic:
                 self._serving.adopt(service)
@@ -173,7 +177,6 @@ class FailbackMonitor(Component):
         return replace(status, failovers_in_s=failovers_in_s, standbys=standbys)
 
     def _begin_holds(self, status: Status, now: float) -> None:
-        before = dict(self._serving.by_service)
         status = self._with_held(status)
         self._serving.learn(self._failovers_at_edges(status, now))
         failing_since = {
@@ -196,9 +199,9 @@ class FailbackMonitor(Component):
             if self._may_be_own_fault(OverrideTarget.parse(target).region)
         }
         self._overrides.begin_holds(targets)
-        if self._serving.by_service != before:
-            saved = SavedServing(self._serving.by_service)
-            self._context.directory.save("serving", json_fields(saved))
+        if self._serving.by_service != self._saved:
+            self._saved = dict(self._serving.by_service)
+            self._context.directory.save("serving", json_fields(SavedServing(self._saved)))
 
     # The failover delay
 
