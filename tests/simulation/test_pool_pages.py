@@ -4,6 +4,7 @@ from functools import partial
 
 import pytest
 
+from gslb.health.passive.passive_checks import COUNTED_S
 from tests.simulation.crowds import PATIENCE_S, Crowd, locate_crowds, start_crowds
 from tests.simulation.helpers import start
 from tests.simulation.programs import FiniteServer
@@ -62,7 +63,7 @@ def test_a_restart_resolves_no_page_but_the_repair_does(new_cluster, rule, fault
     assert RESOLVED not in cluster.notified(rule)
 
     set_servers(cluster, **HEALTHY)
-    cluster.until(lambda: RESOLVED in cluster.notified(rule), within_s=30 + KEEP_S, poll_s=1)
+    cluster.until(lambda: RESOLVED in cluster.notified(rule), within_s=COUNTED_S + KEEP_S, poll_s=1)
 
 
 @pytest.mark.parametrize(
