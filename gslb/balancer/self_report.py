@@ -66,8 +66,8 @@ def self_report(
 
 
 def _tcp_pools_down(balancer: Balancer, status: Status) -> list[str]:
-    pools = (balancer.pools[name] for name in sorted({*balancer.tcp_pools}))
-    return [pool.name for pool in pools if not (pool.role or _usable_servers(pool, status, {}))]
+    pools = (pool for pool in _tcp_pools(balancer) if pool.role is None)
+    return sorted(pool.name for pool in pools if not _usable_servers(pool, status, {}))
 
 
 def reported_state(balancer: Balancer, status: Status) -> str:
@@ -120,18 +120,18 @@ def routed_pools(balancer: Balancer) -> list[Pool]:
     return [balancer.pools[name] for name in names]
 
 
-def _main_pools(balancer: Balancer) -> list[Pool]:
-    """Return the pools of the routes, or else the TCP pools. Beside routes, those may be internal."""
-    tcp_pools = dict.fromkeys(balancer.tcp_pools)
-    return routed_pools(balancer) or [balancer.pools[name] for name in tcp_pools]
+def _tcp_pools(balancer: Balancer) -> list[Pool]:
+    """Return the pools that at least one TCP listener uses, each once."""
+    return [balancer.pools[name] for name in dict.fromkeys(balancer.tcp_pools)]
 
 
 def _counted_pools(balancer: Balancer) -> list[Pool]:
     """Return the pools that decide the region's state and capacity."""
-    pools = _main_pools(balancer)
-    if not routed_pools(balancer) and any(pool.role for pool in pools):
-        return []  # the loss of the replicas must not move the clients of the primary
-    return [pool for pool in pools if pool.role is None]
+    if routed := routed_pools(balancer):  # TCP pools beside them may be internal
+        return [pool for pool in routed if pool.role is None]
+    pools = _tcp_pools(balancer)
+    # The loss of the replicas must not move the clients of the primary.
+    return [] if any(pool.role for pool in pools) else pools
 
 
 def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str] = ()) -> float:
@@ -147,7 +147,7 @@ def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str
         pool.name: _usable_servers(pool, status, of_pool(pool.name, status.breakers))
         for pool in _counted_pools(balancer)
     }
-    if not usable and _main_pools(balancer):  # none counts, because of a role
+    if not usable and (balancer.tcp_pools or routed_pools(balancer)):  # because of a role
         return 1.0
     pools = [name for name, servers in usable.items() if servers or name not in leaving]
     total_weight = sum(server.weight for name in pools for server in balancer.pools[name].servers)

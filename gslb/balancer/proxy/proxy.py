@@ -409,7 +409,8 @@ class Proxy:
         report = partial(self_report, runtime.balancer, world.status, leaving)
         runtime.is_ready = not (leaving or world.status.is_withdrawn or world.status.awaits_servers)
         runtime.self_report = report()
-        runtime.full_self_report = report(with_pools=True)
+        has_more = world.status.pool_spillover or runtime.balancer.tcp_pools
+        runtime.full_self_report = report(with_pools=True) if has_more else b""
 
     # For the worker
 
