@@ -260,6 +260,7 @@ class PoolSection(Section):
         validate_default=True,
         description="how a server is chosen: a name, or `{name: {options}}`",
     )
+    # This precedes `health`, so that the reference lists these keys here, and not in `health.tls`.
     tls: ServerTls | None = Field(
         None, description="HTTPS to the servers, also for health checks; default: HTTP"
     )

@@ -19,11 +19,11 @@ import math
 import os
 import resource
 import socket
-import struct
 from collections.abc import Callable
 
 from gslb.balancer.proxy.tcp.ending import Ending
 from gslb.common.socket_watch import SocketWatch
+from gslb.http.listeners.client_socket import RESET_ON_CLOSE
 from gslb.http.socket_reader import send_queue_bytes
 
 READ_BYTES_MAX = 65_536
@@ -34,7 +34,6 @@ PIPES_SHARE = 8
 # After one side's reset, the other side is reset too if it takes none of the last bytes for this long.
 RESET_LINGER_S = 5.0
 _SPLICE_FLAGS = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
-_LINGER_RESET = struct.pack("ii", 1, 0)  # struct linger: on, 0 s
 _F_SETPIPE_SZ = 1031  # not every build of Python has this constant of fcntl
 
 
@@ -304,7 +303,7 @@ class Relay:
         """Close both sockets with a RST, so that neither side takes this for a normal end."""
         for sock in (self.client, self.server):
             with contextlib.suppress(OSError):
-                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET)
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
         self._close(ending)
 
     def _close(self, ending: Ending) -> None:
