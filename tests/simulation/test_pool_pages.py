@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from gslb.health.passive.passive_checks import COUNTED_S
+from gslb.control.health.problems.pools import QUIET_RECENT_S
 from tests.simulation.crowds import PATIENCE_S, Crowd, locate_crowds, start_crowds
 from tests.simulation.helpers import start
 from tests.simulation.programs import FiniteServer
@@ -63,7 +63,8 @@ def test_a_restart_resolves_no_page_but_the_repair_does(new_cluster, rule, fault
     assert RESOLVED not in cluster.notified(rule)
 
     set_servers(cluster, **HEALTHY)
-    cluster.until(lambda: RESOLVED in cluster.notified(rule), within_s=COUNTED_S + KEEP_S, poll_s=1)
+    within_s = PATIENCE_S + QUIET_RECENT_S + KEEP_S  # slow requests are still on their way
+    cluster.until(lambda: RESOLVED in cluster.notified(rule), within_s, poll_s=1)
 
 
 @pytest.mark.parametrize(
