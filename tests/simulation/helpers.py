@@ -19,6 +19,7 @@ from gslb.health.regions.probe_options import ACCEPTED_TIMEOUT_S
 from gslb.tools.demo.clients import get, query_dns
 from tests.simulation.cluster import Cluster, address, admin_url
 from tests.simulation.network import DNS_PORT
+from tests.simulation.processes import clock
 from tests.simulation.programs import HTTP_PORT
 from tests.simulation.topology import LOCATIONS
 from tests.simulation.trace import CLIENT_SUBNETS, NEAREST
@@ -242,3 +243,10 @@ def skip_time(cluster: Cluster, duration_s: float) -> None:
     cluster.freeze(*running)
     cluster.wait(duration_s)
     cluster.thaw(*running)
+
+
+def keeps(cluster: Cluster, condition: Callable[[], object], duration_s: float) -> None:
+    """Let the cluster run for this long, and assert the condition every 250 ms."""
+    for _ in range(round(4 * duration_s)):
+        assert condition(), f"not at {clock.elapsed_s:.2f} s"
+        cluster.wait(0.25)

@@ -11,7 +11,7 @@ from gslb.balancer.primary_wait import FAILOVER_LAG_S, RESTART_TIMEOUT_S
 from gslb.http.own_responses import READY_PATH
 from tests.simulation.applications import Shop
 from tests.simulation.cluster import address
-from tests.simulation.helpers import configure, query, start
+from tests.simulation.helpers import configure, keeps, query, start
 from tests.simulation.http_clients import Connection, SteadyClient, WebSocket
 from tests.simulation.processes import clock
 from tests.simulation.programs import Server
@@ -55,12 +55,6 @@ def in_dns():
 
 def run(cluster, command, node="dublin-a"):
     return cluster.output(*re.sub(r"eu-west/\S+", node.replace("-", "/"), command).split())
-
-
-def keeps(cluster, condition, duration_s):
-    for _ in range(4 * duration_s):
-        assert condition(), f"not at {clock.elapsed_s:.2f} s"
-        cluster.wait(0.25)
 
 
 def seconds_until_failover(cluster):

@@ -22,6 +22,7 @@ from tests.simulation.helpers import (
     dns_region,
     explain,
     hold_connection,
+    keeps,
     region_status,
     share_cookie_key,
     start,
@@ -137,9 +138,7 @@ def answers(cluster):
 
 
 def stays(cluster, expected, for_s):
-    for _ in range(round(4 * for_s)):
-        assert answers(cluster) == expected
-        cluster.wait(0.25)
+    keeps(cluster, lambda: answers(cluster) == expected, for_s)
 
 
 @pytest.mark.parametrize("node_count", [1, 2])
@@ -176,9 +175,7 @@ def test_mail_stays_while_the_web_servers_die_and_return(new_cluster, mail):
     cluster = mail_sites(new_cluster, mail)
     start(cluster)
     cluster.kill("dublin-web-2")
-    for _ in range(round(4 * LOST_S)):
-        assert dns_region(cluster, service=MAIL) == "dublin"
-        cluster.wait(0.25)
+    keeps(cluster, lambda: dns_region(cluster, service=MAIL) == "dublin", LOST_S)
     assert answers(cluster) == ("dublin", "virginia")
     assert not hold_connection(cluster, RECEIVER, "dublin-a", SMTP_PORT).is_set()
 
