@@ -164,6 +164,8 @@ async def test_it_leaves_the_queue(sent, count, start, backend, connect):
         leave(writer)
     await until(lambda: running.counters.cells[waiting] == 1)
     stays.close()
+    # The slot must not become free earlier: this client hasn't waited, so it may still be served.
+    await until(lambda: running.counters.cells[waiting] == 0)
     first.close()
     await until(lambda: running.proxy.active == 0)
     assert len(server.heads) == 1
