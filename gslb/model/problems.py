@@ -21,7 +21,7 @@ from dataclasses import asdict, dataclass
 from enum import StrEnum
 from typing import Annotated, Self
 
-from gslb.model.alerts import AlertLevel
+from gslb.model.alerts import AlertLevel, RuleName
 from gslb.model.identifiers import OverrideTarget, region_of_node
 from gslb.model.keys import doc
 
@@ -132,7 +132,7 @@ class Problem:
         state: Active, recovering or recovered.
     """
 
-    rule: str
+    rule: RuleName
     subject: Subject
     headline: str
     details: tuple[str, ...] = ()

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, get_args
 
 from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import AfterValidator, Field, Strict, model_validator
 
-from gslb.model.alerts import RECEIVERS_MAX, AlertLevel, AlertRule
-from gslb.model.keys import CommandLine, Hint, Section, doc, refusal
+from gslb.model.alerts import RECEIVERS_MAX, AlertLevel, AlertRule, KnownRuleName, RuleName
+from gslb.model.keys import CommandLine, Hint, Section, doc, fields_of, refusal
 from gslb.model.types import (
     PORT_MAX,
     FilePath,
@@ -189,6 +189,50 @@ class CapacityRule(AlertRule):
     ] = 0.5
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RuleTraits:
+    """How the problems of a rule are treated, apart from what the configuration can change.
+
+    Attributes:
+        in_down_region: It is a symptom if its region is down. A "reason" is also given as the cause.
+        elsewhere: It is also a symptom outside that region, if it began at about the same time: its
+            subject is at the "same_site", or waits for the "failover". See symptoms.py.
+        is_timeout: It is a symptom of `host_overloaded` if only overloaded nodes see it.
+        symptom: The rule whose problems it explains, within the same pool, region or node.
+        successor: The rule that takes over the same fault. Its problem keeps this alert firing.
+        moves_clients: Clients leave its region. The history joins the problems that follow with it.
+        measures_requests: It says how requests fare, but not why. It pages in a drained region, too.
+        fails_requests: It is `error_rate`, or is shown in its place, so it says why clients stay.
+        in_impact: The first line of the status describes it with newer figures. If it is only an
+            "effect", it is never named as the cause.
+        command: The command that is suggested for it, instead of `gslb history`.
+        spares_mirrors: It is only a ticket for a download mirror that others can replace.
+        blocks_drills: Even its ticket refuses a drill: the server that should remain may be the dead one.
+    """
+
+    in_down_region: Literal["symptom", "reason"] | None = None
+    elsewhere: Literal["same_site", "failover"] | None = None
+    is_timeout: bool = False
+    symptom: RuleName | None = None
+    successor: RuleName | None = None
+    moves_clients: bool = False
+    measures_requests: bool = False
+    fails_requests: bool = False
+    in_impact: Literal["effect", "cause"] | None = None
+    command: Literal["drain", "servers", "servers scaling", "zone claims"] | None = None
+    spares_mirrors: bool = False
+    blocks_drills: bool = False
+
+
+_ORDINARY = RuleTraits()
+
+
+def _row(defaults: AlertRule, fires_if: str, traits: RuleTraits = _ORDINARY) -> Any:
+    field: Any = Field(defaults, description=fires_if)
+    field.metadata.append(traits)  # as `Annotated` would, in which mypy checks nothing
+    return field
+
+
 # Each default of `for` outlasts the conditions that resolve by themselves: a paused virtual machine
 # and a flushed Redis (10 s), the errors of a restart (20 s), a failover and the start of
 # servers (30 s), the cold caches of a new server (5 min), and a rolling deploy (20 min).
@@ -196,263 +240,247 @@ class CapacityRule(AlertRule):
 class RulesSection(Section):
     """All alert rules with their defaults."""
 
-    region_down: AlertRule = Field(
+    region_down: AlertRule = _row(
         AlertRule(for_s=10.0, level="page"),
-        description="a region is down. For a download mirror, it is a ticket while two others can replace it",
+        "a region is down. For a download mirror, it is a ticket while two others can replace it",
+        RuleTraits(successor="override_stale", moves_clients=True, spares_mirrors=True),
     )
-    region_degraded: AlertRule = Field(
+    region_degraded: AlertRule = _row(
         AlertRule(for_s=30.0),
-        description=(
-            "a pool sends clients to other regions, because it is slow, fails requests or is at "
-            "its `capacity`. In the first two cases, it pages if less than half of them stay"
-        ),
-    )
-    service_down: AlertRule = Field(
+        "a pool sends clients to other regions, because it is slow, fails requests or is at "
+        "its `capacity`. In the first two cases, it pages if less than half of them stay",
+        RuleTraits(in_down_region="symptom", symptom="error_rate", moves_clients=True,
+                   fails_requests=True, in_impact="effect"),
+    )  # fmt: skip
+    service_down: AlertRule = _row(
         AlertRule(for_s=10.0),
-        description=(
-            "a service is down in a region that is up, or has no region for some clients. It pages "
-            "if the service has at most one region left, a `fence` has none, or only regions that "
-            "are held for manual `failback` are left. With such a failback, the loss of a pool pages, too"
-        ),
+        "a service is down in a region that is up, or has no region for some clients. It pages "
+        "if the service has at most one region left, a `fence` has none, or only regions that "
+        "are held for manual `failback` are left. With such a failback, the loss of a pool pages, too",
+        RuleTraits(in_down_region="symptom"),
     )
-    region_held: AlertRule = Field(
+    region_held: AlertRule = _row(
         AlertRule(for_s=0.0, level="page"),
-        description="the clients of a region with a manual `failback` were moved, and won't return by themselves",
+        "the clients of a region with a manual `failback` were moved, and won't return by themselves",
     )
-    no_leader: AlertRule = Field(
+    no_leader: AlertRule = _row(
         AlertRule(for_s=10.0, level="page"),
-        description="a service with the policy `leader`, or a pool with `role: primary`, has no primary",
+        "a service with the policy `leader`, or a pool with `role: primary`, has no primary",
+        RuleTraits(elsewhere="failover", symptom="error_rate", command="servers"),
     )
-    several_leaders: AlertRule = Field(
+    several_leaders: AlertRule = _row(
         AlertRule(for_s=5.0, level="page"),
-        description=("such a service or pool has several primaries: split brain"),
+        "such a service or pool has several primaries: split brain",
+        RuleTraits(command="servers"),
     )
-    address_down: AlertRule = Field(
+    address_down: AlertRule = _row(
         AlertRule(for_s=10.0),
-        description="an address of a region or a service is down, while others are up",
+        "an address of a region or a service is down, while others are up",
+        RuleTraits(in_down_region="symptom", spares_mirrors=True),
     )
-    health_uncertain: AlertRule = Field(
+    health_uncertain: AlertRule = _row(
         AlertRule(for_s=30.0),
-        description="observers disagree about a region, or none has a fresh view of it",
+        "observers disagree about a region, or none has a fresh view of it",
+        RuleTraits(elsewhere="failover", is_timeout=True),
     )
-    override_stale: AlertRule = Field(
+    override_stale: AlertRule = _row(
         AlertRule(for_s=60.0),
-        description=(
-            "an override keeps something up although its check fails, or has no expiry and is "
-            "older than a day, or a recovered region is held for manual `failback`"
-        ),
+        "an override keeps something up although its check fails, or has no expiry and is "
+        "older than a day, or a recovered region is held for manual `failback`",
     )
-    servers_down: AlertRule = Field(
+    servers_down: AlertRule = _row(
         AlertRule(for_s=300.0),
-        description=(
-            "servers of a pool fail their health checks for longer than a rolling deploy takes. "
-            "It pages if too few are left (`capacity_short`)"
-        ),
+        "servers of a pool fail their health checks for longer than a rolling deploy takes. "
+        "It pages if too few are left (`capacity_short`)",
+        RuleTraits(in_down_region="reason", symptom="capacity_short", command="servers"),
     )
-    check_redirected: AlertRule = Field(
+    check_redirected: AlertRule = _row(
         AlertRule(for_s=300.0),
-        description="a pool's health check has no `expect`, and is redirected to its URL over HTTPS",
+        "a pool's health check has no `expect`, and is redirected to its URL over HTTPS",
     )
-    standby_down: AlertRule = Field(
+    standby_down: AlertRule = _row(
         AlertRule(for_s=300.0),
-        description="a pool with `role: primary` has a primary, but another server doesn't respond",
+        "a pool with `role: primary` has a primary, but another server doesn't respond",
+        RuleTraits(in_down_region="symptom", command="servers"),
     )
-    discovery_failing: AlertRule = Field(
-        AlertRule(for_s=300.0), description="the discovery of a pool's servers keeps failing"
+    discovery_failing: AlertRule = _row(
+        AlertRule(for_s=300.0), "the discovery of a pool's servers keeps failing"
     )
-    load_reports_missing: AlertRule = Field(
+    load_reports_missing: AlertRule = _row(
         AlertRule(for_s=300.0),
-        description="a pool with the algorithm `resource` serves requests, but fewer than two servers report a load",
+        "a pool with the algorithm `resource` serves requests, but fewer than two servers report a load",
     )
-    node_unreachable: AlertRule = Field(
+    node_unreachable: AlertRule = _row(
         AlertRule(for_s=10.0),
-        description=(
-            "a node crashed or lost its network: its reports ended without a shutdown notice. It "
-            "pages if at most one edge is left, or at most one node of the only region"
-        ),
-    )
-    node_missing: AlertRule = Field(
+        "a node crashed or lost its network: its reports ended without a shutdown notice. It "
+        "pages if at most one edge is left, or at most one node of the only region",
+        RuleTraits(in_down_region="symptom", elsewhere="same_site", is_timeout=True,
+                   symptom="name_server_unreachable", successor="node_missing"),
+    )  # fmt: skip
+    node_missing: AlertRule = _row(
         AlertRule(for_s=300.0),
-        description=(
-            "an edge or a node of a region isn't running: it never started, or has been stopped "
-            "for longer than a reboot takes. It pages if no edge is left"
-        ),
+        "an edge or a node of a region isn't running: it never started, or has been stopped "
+        "for longer than a reboot takes. It pages if no edge is left",
+        RuleTraits(in_down_region="reason", is_timeout=True, symptom="name_server_unreachable"),
     )
-    name_server_unreachable: AlertRule = Field(
+    name_server_unreachable: AlertRule = _row(
         AlertRule(for_s=10.0),
-        description=(
-            "a name server doesn't answer most of the nodes that query it. It pages if at most "
-            "one is left"
-        ),
+        "a name server doesn't answer most of the nodes that query it. It pages if at most one is left",
+        RuleTraits(elsewhere="same_site", is_timeout=True, blocks_drills=True),
     )
-    node_differs: AlertRule = Field(
+    node_differs: AlertRule = _row(
         AlertRule(for_s=600.0),
-        description=(
-            "a node's settings, keys, GeoIP data or version differ for longer than a "
-            "rollout takes. A different cookie key pages, since clients are logged out"
-        ),
+        "a node's settings, keys, GeoIP data or version differ for longer than a "
+        "rollout takes. A different cookie key pages, since clients are logged out",
     )
-    resource_shortage: AlertRule = Field(
+    resource_shortage: AlertRule = _row(
         AlertRule(for_s=60.0),
-        description=(
-            "file descriptors, disk or memory of a node are nearly used up, or it can't write to "
-            "its state directory"
-        ),
+        "file descriptors, disk or memory of a node are nearly used up, or it can't write to its state directory",
     )
-    host_overloaded: AlertRule = Field(
+    host_overloaded: AlertRule = _row(
         AlertRule(for_s=60.0),
-        description=(
-            "a node gets so little CPU time that its timers are late. The timeouts that follow "
-            "from this are not reported separately"
-        ),
+        "a node gets so little CPU time that its timers are late. The timeouts that follow "
+        "from this are not reported separately",
+        RuleTraits(in_down_region="reason", symptom="name_server_unreachable"),
     )
-    edge_overloaded: AlertRule = Field(
+    edge_overloaded: AlertRule = _row(
         AlertRule(for_s=30.0),
-        description="an edge gets more queries or requests than its workers or its limits allow",
+        "an edge gets more queries or requests than its workers or its limits allow",
     )
-    redirect_loop: AlertRule = Field(
+    redirect_loop: AlertRule = _row(
         AlertRule(for_s=0.0),
-        description="a server redirects to the name from which the front door redirects to it",
+        "a server redirects to the name from which the front door redirects to it",
     )
-    host_refused: AlertRule = Field(
+    host_refused: AlertRule = _row(
         AlertRule(for_s=120.0),
-        description="the front door may forward requests to an external region that refuses their Host",
+        "the front door may forward requests to an external region that refuses their Host",
     )
-    stream_buffered: AlertRule = Field(
-        AlertRule(for_s=0.0),
-        description="uploads that may be streams are buffered, and `buffer` isn't set",
+    stream_buffered: AlertRule = _row(
+        AlertRule(for_s=0.0), "uploads that may be streams are buffered, and `buffer` isn't set"
     )
-    streams_blocking: AlertRule = Field(
+    streams_blocking: AlertRule = _row(
         AlertRule(for_s=15.0),
-        description="the checks of a server time out while streams may occupy its workers",
+        "the checks of a server time out while streams may occupy its workers",
     )
-    streams_refused: AlertRule = Field(
+    streams_refused: AlertRule = _row(
         AlertRule(for_s=0.0),
-        description="event streams or WebSockets are refused, because they hold too many slots",
+        "event streams or WebSockets are refused, because they hold too many slots",
     )
-    mass_failure: AlertRule = Field(
+    mass_failure: AlertRule = _row(
         AlertRule(for_s=10.0, level="page"),
-        description="regions keep their state, because all fail at once",
+        "regions keep their state, because all fail at once",
+        RuleTraits(is_timeout=True),
     )
-    target_unresolved: AlertRule = Field(
+    target_unresolved: AlertRule = _row(
         AlertRule(for_s=60.0),
-        description=(
-            "the target of a region or of an ALIAS record can't be resolved. It pages if the "
-            "record has no address"
-        ),
+        "the target of a region or of an ALIAS record can't be resolved. It pages if the record has no address",
     )
-    dnssec_failed: AlertRule = Field(
+    dnssec_failed: AlertRule = _row(
         AlertRule(for_s=60.0),
-        description=(
-            "an edge can't sign a zone or use its key files. It pages if changes are not served, "
-            "or if signatures are missing or expire within 14 days"
-        ),
+        "an edge can't sign a zone or use its key files. It pages if changes are not served, "
+        "or if signatures are missing or expire within 14 days",
     )
-    store_unreachable: AlertRule = Field(
-        AlertRule(for_s=30.0), description="a Redis server of the shared store can't be reached"
+    store_unreachable: AlertRule = _row(
+        AlertRule(for_s=30.0),
+        "a Redis server of the shared store can't be reached",
+        RuleTraits(elsewhere="same_site", is_timeout=True, blocks_drills=True),
     )
-    store_distant: AlertRule = Field(
+    store_distant: AlertRule = _row(
         AlertRule(for_s=300.0),
-        description="a region's Redis is too far away for sessions by key or shared rate limits",
+        "a region's Redis is too far away for sessions by key or shared rate limits",
+        RuleTraits(is_timeout=True),
     )
-    invalid_signature: AlertRule = Field(
+    invalid_signature: AlertRule = _row(
         AlertRule(for_s=10.0),
-        description=(
-            "nodes ignore values in the shared store, because they are signed with other keys"
-        ),
+        "nodes ignore values in the shared store, because they are signed with other keys",
     )
-    clock_skew: AlertRule = Field(
-        AlertRule(), description="a node's clock differs by more than 10 s from those of the others"
+    clock_skew: AlertRule = _row(
+        AlertRule(), "a node's clock differs by more than 10 s from those of the others"
     )
     # The problem outlasts the last failure by 10 s, so its page ends within a minute.
-    error_rate: ErrorRateRule = Field(
+    error_rate: ErrorRateRule = _row(
         ErrorRateRule(for_s=20.0, keep_s=45.0, level="page"),
-        description="too many requests to a pool fail: 5xx, a client that gives up, or no TCP server",
-    )
-    latency: LatencyRule = Field(
+        "too many requests to a pool fail: 5xx, a client that gives up, or no TCP server",
+        RuleTraits(in_down_region="symptom", elsewhere="failover", measures_requests=True,
+                   fails_requests=True, in_impact="effect", command="servers"),
+    )  # fmt: skip
+    latency: LatencyRule = _row(
         LatencyRule(for_s=60.0, level="page"),
-        description="too many requests to a pool have no first byte after `timeouts.slow`",
-    )
-    pool_overloaded: AlertRule = Field(
+        "too many requests to a pool have no first byte after `timeouts.slow`",
+        RuleTraits(in_down_region="symptom", elsewhere="failover", is_timeout=True,
+                   measures_requests=True, in_impact="effect", command="servers"),
+    )  # fmt: skip
+    pool_overloaded: AlertRule = _row(
         AlertRule(for_s=30.0, keep_s=60.0),
-        description="a pool gets more requests than its servers can answer",
-    )
+        "a pool gets more requests than its servers can answer",
+        RuleTraits(in_down_region="reason", fails_requests=True, in_impact="cause",
+                   command="servers"),
+    )  # fmt: skip
     # After a restart, a node needs half a minute to detect the slow server again.
-    server_slow: AlertRule = Field(
+    server_slow: AlertRule = _row(
         AlertRule(for_s=300.0, keep_s=60.0),
-        description=(
-            "a server takes much longer than the others of its pool, also after its caches should "
-            "be warm"
-        ),
+        "a server takes much longer than the others of its pool, also after its caches should be warm",
+        RuleTraits(in_down_region="symptom", symptom="latency", command="drain"),
     )
-    server_failing: AlertRule = Field(
+    server_failing: AlertRule = _row(
         AlertRule(for_s=30.0, keep_s=60.0),
-        description=(
-            "a server fails more requests than the others of its pool, also if retries hide it"
-        ),
-    )
-    watcher_down: AlertRule = Field(
+        "a server fails more requests than the others of its pool, also if retries hide it",
+        RuleTraits(in_down_region="symptom", symptom="error_rate", fails_requests=True,
+                   command="drain"),
+    )  # fmt: skip
+    watcher_down: AlertRule = _row(
         AlertRule(for_s=60.0, level="page"),
-        description="no watcher of a Kubernetes region reports, or none can read its cluster",
+        "no watcher of a Kubernetes region reports, or none can read its cluster",
+        RuleTraits(in_down_region="symptom"),
     )
-    claims_unready: AlertRule = Field(
+    claims_unready: AlertRule = _row(
         AlertRule(for_s=300.0),
-        description="a claimed name has no ready endpoint in any region",
+        "a claimed name has no ready endpoint in any region",
+        RuleTraits(command="zone claims"),
     )
-    claims_invalid: AlertRule = Field(
+    claims_invalid: AlertRule = _row(
         AlertRule(for_s=60.0),
-        description=(
-            "a Kubernetes namespace claims names that it may not claim, too many, or the same as "
-            "another one"
-        ),
+        "a Kubernetes namespace claims names that it may not claim, too many, or the same as another one",
+        RuleTraits(command="zone claims"),
     )
-    delegation: AlertRule = Field(
+    delegation: AlertRule = _row(
         AlertRule(for_s=90.0),  # longer than the time to the next query, which must confirm it
-        description=(
-            "a zone's NS or glue records in the parent zone have become wrong; a page if they lead "
-            "to none of its name servers"
-        ),
+        "a zone's NS or glue records in the parent zone have become wrong; a page if they lead "
+        "to none of its name servers",
     )
-    dnssec_ds: AlertRule = Field(
+    dnssec_ds: AlertRule = _row(
         AlertRule(level="page"),
-        description="the parent zone has DS records for a zone, but none matches a key of an edge",
+        "the parent zone has DS records for a zone, but none matches a key of an edge",
     )
-    certificate_renewal: ExpiryRule = Field(
+    certificate_renewal: ExpiryRule = _row(
         ExpiryRule(for_s=600.0),
-        description=(
-            "a certificate expires soon, or can't be obtained. It pages if it has expired; for an "
-            "automatic certificate, shortly before that"
-        ),
+        "a certificate expires soon, or can't be obtained. It pages if it has expired; for an "
+        "automatic certificate, shortly before that",
     )
-    capacity_short: CapacityRule = Field(
+    capacity_short: CapacityRule = _row(
         CapacityRule(for_s=15.0),
-        description=(
-            "too little capacity is left: of a region's servers or targets, or of all regions "
-            "together. The last two page"
-        ),
+        "too little capacity is left: of a region's servers or targets, or of all regions together. The last two page",
+        RuleTraits(in_down_region="symptom", command="servers", spares_mirrors=True),
     )
-    flapping: AlertRule = Field(
-        AlertRule(), description="a region or a server changes its state too often"
+    flapping: AlertRule = _row(AlertRule(), "a region or a server changes its state too often")
+    config_refused: AlertRule = _row(
+        AlertRule(), "a new configuration or GeoIP database was refused"
     )
-    config_refused: AlertRule = Field(
-        AlertRule(), description="a new configuration or GeoIP database was refused"
+    geo_database_old: AlertRule = _row(
+        AlertRule(), "an edge's GeoIP database is more than a year old"
     )
-    geo_database_old: AlertRule = Field(
-        AlertRule(), description="an edge's GeoIP database is more than a year old"
-    )
-    scaling_suspended: AlertRule = Field(
+    scaling_suspended: AlertRule = _row(
         AlertRule(for_s=30.0),
-        description="autoscaling is suspended, because a health check or a driver seems faulty",
+        "autoscaling is suspended, because a health check or a driver seems faulty",
+        RuleTraits(command="servers scaling"),
     )
-    receiver_failing: AlertRule = Field(
-        AlertRule(for_s=60.0), description="no node could deliver the last alert to a receiver"
+    receiver_failing: AlertRule = _row(
+        AlertRule(for_s=60.0), "no node could deliver the last alert to a receiver"
     )
-    process_failed: AlertRule = Field(
+    process_failed: AlertRule = _row(
         AlertRule(for_s=10.0),
-        description=(
-            "a process or a task of a node failed in the last ten minutes. It pages while a worker "
-            "hangs or uses an outdated state"
-        ),
+        "a process or a task of a node failed in the last ten minutes. It pages while a worker "
+        "hangs or uses an outdated state",
     )
 
     @model_validator(mode="before")
@@ -471,6 +499,18 @@ class RulesSection(Section):
                 }
                 filled[name] = defaults | value[name]
         return filled
+
+
+_TRAITS: dict[str, RuleTraits] = {
+    key: row.metadata[0] for key, row in fields_of(RulesSection).items()
+}
+if _unmatched := _TRAITS.keys() ^ get_args(KnownRuleName):
+    raise TypeError(f"RulesSection and KnownRuleName differ in {_unmatched}")
+
+
+def traits_of(rule: RuleName) -> RuleTraits:
+    """Return the traits of a rule. One that only another version knows has none."""
+    return _TRAITS.get(rule, _ORDINARY)
 
 
 class AlertsSection(Section):

@@ -330,7 +330,7 @@ class AlertManager(Component):
         """Send a test alert. If it were resolved at once, a pager might never ring."""
         event = AlertEvent(
             status="firing",
-            rule=TEST_RULE,
+            rule=TEST_RULE,  # type: ignore[arg-type]  # no problem has this rule, so it has no row
             subject=receiver.name,
             text="this is only a test, sent with gslb alerts test",
             level=receiver.settings.level or "ticket",

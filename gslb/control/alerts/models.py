@@ -13,7 +13,7 @@ from pydantic import Strict
 from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
 from gslb.common.report_fields import Entries, Quantity, ReportField, Row, declare_field
 from gslb.control.alerts.silences import SILENCES_MAX, Silence
-from gslb.model.alerts import RECEIVERS_MAX, AlertLevel
+from gslb.model.alerts import RECEIVERS_MAX, AlertLevel, RuleName
 from gslb.model.keys import doc
 from gslb.model.problems import ProblemState, Subject
 
@@ -68,7 +68,7 @@ class AlertEvent:
     """
 
     status: EventStatus
-    rule: str
+    rule: RuleName
     subject: str
     text: str
     level: AlertLevel
@@ -107,7 +107,7 @@ class AlertSummary:
     """An alert that is pending, firing or ending."""
 
     state: AlertState
-    rule: str
+    rule: RuleName
     subject: Annotated[str, doc("the component that has the problem")]
     text: str
     level: AlertLevel

@@ -32,6 +32,7 @@ from typing import Annotated
 
 from gslb.common.report_fields import Displayed, Entries, Quantity, ReportType
 from gslb.common.text import one_line, quoted
+from gslb.config.schema.alerts import traits_of
 from gslb.control.alerts.models import (
     AlertEvent,
     AlertProblem,
@@ -41,7 +42,7 @@ from gslb.control.alerts.models import (
 )
 from gslb.control.problems.merge import ClusterProblem, Key, worst_level
 from gslb.control.problems.symptoms import escalated, paging_parts
-from gslb.model.alerts import AlertLevel, AlertRule
+from gslb.model.alerts import AlertLevel, AlertRule, RuleName
 from gslb.model.identifiers import region_of_node
 from gslb.model.problems import ProblemState, Subject
 from gslb.model.units import iso_time, rough_duration
@@ -63,8 +64,6 @@ RECURRING_HALF_LIFE_S = 120.0
 # The clients of a recovering pool are back within this time, too, unless something holds them up.
 RECOVERED_FOR_S = 180.0
 UNOBSERVED_MAX_S = 3600.0  # after this time, an alert is resolved although nobody can confirm it
-# By rule, the rule that reports the same fault of the same component once the first no longer does.
-SUCCESSORS = {"region_down": "override_stale", "node_unreachable": "node_missing"}
 STARTUP_GRACE_S = 10.0  # a node that starts receives the reports of the others within this time
 TEXT_MAX = 1000
 # A problem that starts this much later than its pending alert is a new one: a rolling deployment
@@ -80,7 +79,7 @@ class SavedAlert:
     It has an age instead of a time, because the monotonic clock restarts with the machine.
     """
 
-    rule: str
+    rule: RuleName
     subject: str
     text: Annotated[str, Displayed(TEXT_MAX)]
     level: AlertLevel
@@ -310,7 +309,7 @@ class Alerts:
     def _wind_down(self, key: Key, rule: AlertRule, silent: Collection[str], now: float) -> bool:
         """Let an alert end, and return whether its problem is known to be gone for `keep_s`."""
         alert = self._alerts[key]
-        if (SUCCESSORS.get(key[0]), key[1]) in self._problems:
+        if (traits_of(key[0]).successor, key[1]) in self._problems:
             alert.state = AlertState.FIRING
             return False
         if now < self._resolves_after or _is_unobserved(alert, silent, now):

@@ -15,6 +15,7 @@ from pydantic import AfterValidator, Strict
 from gslb.common.lww_map import LwwMap
 from gslb.common.patterns import wildcard_matcher
 from gslb.common.report_fields import EntryStamp, ReportType, UnixMilliseconds
+from gslb.model.alerts import RuleName
 
 SILENCES_MAX = 32  # silences in a cluster
 TEXT_MAX = 300
@@ -66,6 +67,6 @@ class Silences(LwwMap[Silence]):
         if not self.put(silence, now_ms):
             raise ValueError(f"the limit of {SILENCES_MAX} silences is reached: end one first")
 
-    def covers(self, rule: str, now_ms: int) -> bool:
+    def covers(self, rule: RuleName, now_ms: int) -> bool:
         """Return whether an active silence matches this rule."""
         return any(wildcard_matcher(silence.rule)(rule) for silence in self.active(now_ms))

@@ -10,29 +10,13 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from gslb.config.schema.alerts import traits_of
 from gslb.config.schema.config import Config
 from gslb.control.problems.merge import ClusterProblem, SuggestedOverride
 from gslb.control.problems.stays import StayNote
 from gslb.health.overrides import Override
 from gslb.model.identifiers import NodeId
 from gslb.model.problems import ProblemState
-
-_OUTLIER_RULES = frozenset({"server_slow", "server_failing"})
-# `error_rate`, and the problems that are shown in its place.
-_FAILURE_RULES = frozenset({"error_rate", "region_degraded", "pool_overloaded", "server_failing"})
-_CLAIM_RULES = frozenset({"claims_invalid", "claims_unready"})
-# These commands query the region's own node, so they are suggested only there.
-_REGION_COMMANDS = {
-    "servers_down": "servers",
-    "standby_down": "servers",
-    "no_leader": "servers",
-    "several_leaders": "servers",
-    "capacity_short": "servers",
-    "error_rate": "servers",
-    "pool_overloaded": "servers",
-    "latency": "servers",
-    "scaling_suspended": "servers scaling",
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +50,7 @@ class CommandBuilder:
         return replace(problem, details=details, command=command, override=override)
 
     def _stay_of(self, problem: ClusterProblem) -> StayNote | None:
-        if problem.rule not in _FAILURE_RULES or problem.state is not ProblemState.ACTIVE:
+        if not traits_of(problem.rule).fails_requests or problem.state is not ProblemState.ACTIVE:
             return None
         pool = problem.subject.region, problem.subject.pool
         return next((stay for stay in self.stays if (stay.region, stay.pool) == pool), None)
@@ -76,7 +60,7 @@ class CommandBuilder:
         target = problem.subject.target
         if problem.stale or target is None:
             return None
-        if problem.rule in _OUTLIER_RULES and self._is_known_server(problem):
+        if traits_of(problem.rule).command == "drain" and self._is_known_server(problem):
             return SuggestedOverride(target, "drain")
         if problem.rule == "override_stale":
             overrides = [override for override in self.overrides if override.target == target]
@@ -102,15 +86,17 @@ class CommandBuilder:
 
     def _inspection(self, problem: ClusterProblem) -> list[str]:
         """Return the arguments of a command that only shows more about the subject."""
-        if problem.rule in _CLAIM_RULES:
-            return ["zone", "claims"]
+        command = traits_of(problem.rule).command
+        if command == "zone claims":
+            return command.split()
         config = self.config
         own_name = NodeId.parse(self.node).name
         name = problem.subject.site or problem.subject.service
         if name is None:
             return []
-        if problem.rule in _REGION_COMMANDS and name == own_name and name in config.balancers:
-            return [*_REGION_COMMANDS[problem.rule].split(), "--region", name]
+        # These commands query the region's own node, so they are suggested only there.
+        if command and command != "drain" and name == own_name and name in config.balancers:
+            return [*command.split(), "--region", name]
         if any(name in names for names in (config.regions, config.edges, config.services)):
             return ["history", "--subject", name]
         return []

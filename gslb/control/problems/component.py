@@ -14,6 +14,7 @@ from gslb.common.json_documents import from_json
 from gslb.common.logs import is_repeat
 from gslb.common.tasks import Contained
 from gslb.config.compile.plan import alert_rules
+from gslb.config.schema.alerts import traits_of
 from gslb.control.cluster.members import Member, Members
 from gslb.control.plans.component import Plans
 from gslb.control.problems.commands import CommandBuilder
@@ -31,7 +32,7 @@ from gslb.control.problems.reports import PROBLEMS, ROWS_MAX, ProblemRow
 from gslb.control.problems.stays import StayNote
 from gslb.control.problems.symptoms import link_symptoms, without_symptoms
 from gslb.health.overrides import Override
-from gslb.model.alerts import AlertLevel, AlertRule
+from gslb.model.alerts import AlertLevel, AlertRule, RuleName
 from gslb.model.identifiers import region_of_node
 from gslb.model.problems import Problem, ProblemState
 from gslb.runtime.component import Component, NodeSnapshot
@@ -73,7 +74,7 @@ class _Seen(NamedTuple):
 class ProblemStart(NamedTuple):
     """When a problem of this node began, as the state directory stores it."""
 
-    rule: str
+    rule: RuleName
     component: str
     since_unix_s: float
 
@@ -84,7 +85,7 @@ def _is_reporting(member: Member, now: float) -> bool:
 
 def _are_clients_failing(problem: ClusterProblem) -> bool:
     """Return whether a page is about requests that fail or are slow now, which no drain excuses."""
-    return problem.rule in {"error_rate", "latency"} and problem.state is ProblemState.ACTIVE
+    return traits_of(problem.rule).measures_requests and problem.state is ProblemState.ACTIVE
 
 
 def _log_omission(text: str, site: str) -> None:

@@ -15,14 +15,14 @@ from typing import Annotated, Literal
 
 from gslb.common.text import one_line, some_names
 from gslb.control.problems.reports import PARTS_MAX, ROWS_MAX, TEXT_MAX, ProblemRow
-from gslb.model.alerts import AlertLevel
+from gslb.model.alerts import AlertLevel, RuleName
 from gslb.model.identifiers import is_region_node
 from gslb.model.keys import doc
 from gslb.model.problems import ProblemState, Subject, format_text
 
 OLDEST_S = 30 * 86_400.0
 LEVELS = ("page", "ticket")
-Key = tuple[str, str]  # a rule and a component
+Key = tuple[RuleName, str]  # a rule and a component
 _SUBJECT_FIELDS = frozenset(one.name for one in fields(Subject))
 _SEPARATORS = re.compile(r"[ /@]+")
 
@@ -39,7 +39,7 @@ class SuggestedOverride:
 class ClusterProblem:
     """A problem of the cluster, merged from the reports of all nodes that see it."""
 
-    rule: Annotated[str, doc("the name of its alert rule")]
+    rule: Annotated[RuleName, doc("the name of its alert rule")]
     subject: Subject
     level: AlertLevel
     since_unix_s: float

@@ -17,7 +17,7 @@ from gslb.common.report_fields import (
     UnixSeconds,
     declare_field,
 )
-from gslb.model.alerts import AlertLevel
+from gslb.model.alerts import AlertLevel, RuleName
 from gslb.model.problems import ProblemState
 
 ROWS_MAX = 5000  # problems of one node; five times as many as there can be alerts
@@ -33,7 +33,7 @@ class ProblemRow(NamedTuple):
     `headline` and `details` together are no longer than TEXT_MAX.
     """
 
-    rule: Text
+    rule: Annotated[RuleName, Strict(), MaxLen(TEXT_MAX), PRINTABLE]
     component: Annotated[Text, Predicate(lambda text: bool(text.strip()))]
     level: AlertLevel
     since_unix_s: UnixSeconds

@@ -15,62 +15,12 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from gslb.common.text import some_names
+from gslb.config.schema.alerts import traits_of
 from gslb.control.problems.merge import ClusterProblem, Key, worst_first
 from gslb.model.problems import Aspect, ProblemState, Subject
 
-# The symptoms of a region that is down, within this region.
-REGION_DOWN_SYMPTOMS = frozenset(
-    {
-        "region_degraded",
-        "service_down",
-        "watcher_down",
-        "address_down",
-        "error_rate",
-        "latency",
-        "pool_overloaded",
-        "capacity_short",
-        "node_unreachable",
-        "servers_down",
-        "standby_down",
-        "server_slow",
-        "server_failing",
-        "node_missing",
-        "host_overloaded",
-    }
-)
-_REGION_DOWN_REASONS = frozenset(
-    {"servers_down", "node_missing", "host_overloaded", "pool_overloaded"}
-)
-# What a node sees when it is too slow itself. If only overloaded nodes report it, it is a symptom.
-SEEN_WHEN_OVERLOADED = frozenset(
-    {
-        "mass_failure",
-        "store_unreachable",
-        "store_distant",
-        "node_unreachable",
-        "node_missing",
-        "name_server_unreachable",
-        "health_uncertain",
-        "latency",
-    }
-)
-# The symptom of each other rule, within the same pool, region or node.
-SYMPTOMS = {
-    "servers_down": "capacity_short",
-    "server_failing": "error_rate",
-    "no_leader": "error_rate",
-    "region_degraded": "error_rate",
-    "server_slow": "latency",
-    "node_unreachable": "name_server_unreachable",
-    "node_missing": "name_server_unreachable",
-    "host_overloaded": "name_server_unreachable",
-}
-# What is lost with a site, and how far apart the detections of one loss can be.
-_AT_SITE = frozenset({"node_unreachable", "name_server_unreachable", "store_unreachable"})
-SIMULTANEOUS_S = 20.0
-# What the other sites see until they have taken over, and how long a database may need for that.
-_DURING_FAILOVER = frozenset({"no_leader", "error_rate", "latency", "health_uncertain"})
-FAILOVER_MAX_S = 60.0
+SIMULTANEOUS_S = 20.0  # how far apart the detections of one loss can be
+FAILOVER_MAX_S = 60.0  # how long the other sites, and a database, may need to take over
 DETECTION_S = 5.0  # what has begun longer before a region was found down has another cause
 
 
@@ -79,22 +29,25 @@ def _follows_loss(symptom: ClusterProblem, loss: ClusterProblem, unix_s: float) 
     delay_s = symptom.since_unix_s - loss.since_unix_s
     if symptom.rule == "standby_down":  # the other regions have lost the site's database
         return abs(delay_s) <= SIMULTANEOUS_S
-    if symptom.rule in _AT_SITE:
+    elsewhere = traits_of(symptom.rule).elsewhere
+    if elsewhere == "same_site":
         return symptom.subject.region is None and abs(delay_s) <= SIMULTANEOUS_S
-    if symptom.rule not in _DURING_FAILOVER or not -DETECTION_S <= delay_s <= FAILOVER_MAX_S:
+    if elsewhere != "failover" or not -DETECTION_S <= delay_s <= FAILOVER_MAX_S:
         return False
     return symptom.state is ProblemState.RECOVERED or unix_s - loss.since_unix_s <= FAILOVER_MAX_S
 
 
-def _causes_by_symptom(problems: Collection[ClusterProblem]) -> dict[Key, list[Key]]:
-    """Index the causes in SYMPTOMS, worst first, by the keys of the symptoms that they explain."""
-    causes: dict[Key, list[Key]] = {}
+def _causes_by_symptom(
+    problems: Collection[ClusterProblem],
+) -> dict[tuple[str | None, str], list[Key]]:
+    """Index the causes that have a `symptom`, worst first, by the keys of the symptoms that they explain."""
+    causes: dict[tuple[str | None, str], list[Key]] = {}
     present = {problem.rule for problem in problems}
-    for root in worst_first(one for one in problems if SYMPTOMS.get(one.rule) in present):
+    for root in worst_first(one for one in problems if traits_of(one.rule).symptom in present):
         subject = root.subject
         pool = Subject(region=subject.region, pool=subject.pool)
         for scope in {subject, pool, Subject(region=subject.region)}:
-            causes.setdefault((SYMPTOMS[root.rule], scope.name), []).append(root.key)
+            causes.setdefault((traits_of(root.rule).symptom, scope.name), []).append(root.key)
     return causes
 
 
@@ -129,16 +82,15 @@ def link_symptoms(
     def possible_causes(symptom: ClusterProblem) -> Iterator[Key]:
         if symptom.rule == "region_down":  # never a symptom, and there may be hundreds
             return
-        region = symptom.subject.region
-        if symptom.rule in REGION_DOWN_SYMPTOMS and region and region in regions:
+        region, traits = symptom.subject.region, traits_of(symptom.rule)
+        if traits.in_down_region and region and region in regions:
             yield "region_down", region
-        if symptom.rule in {"error_rate", "latency"}:
+        if traits.measures_requests:
             yield "pool_overloaded", symptom.component
         yield from indexed.get(symptom.key, ())
         # An overload explains workers that are behind, but no crash.
         is_behind = symptom.rule == "process_failed" and symptom.subject.aspect == Aspect.WORKERS
-        is_timeout = is_behind or symptom.rule in SEEN_WHEN_OVERLOADED
-        if is_timeout and overloaded.issuperset(symptom.nodes):
+        if (is_behind or traits.is_timeout) and overloaded.issuperset(symptom.nodes):
             yield from (("host_overloaded", node) for node in symptom.nodes)
         # While all nodes report, no site is lost, and a Redis server has a fault of its own.
         if has_lost_nodes or symptom.rule != "store_unreachable":
@@ -167,9 +119,9 @@ def link_symptoms(
 
 def _describe_symptoms(loss: ClusterProblem, symptoms: Sequence[ClusterProblem]) -> Iterator[str]:
     """Say why a region is down, and name what an operator wouldn't expect to be gone with it."""
-    yield from [one.text for one in symptoms if one.rule in _REGION_DOWN_REASONS][:1]
+    yield from [one.text for one in symptoms if traits_of(one.rule).in_down_region == "reason"][:1]
     outside = [one for one in symptoms if one.subject.region != loss.subject.region]
-    if lost := {one.component for one in outside if one.rule in _AT_SITE}:
+    if lost := {one.component for one in outside if traits_of(one.rule).elsewhere == "same_site"}:
         yield f"lost at the same time: {some_names(lost)}"
     if waiting := {one.component for one in outside if one.rule == "no_leader"}:
         yield f"without a primary since then: {some_names(waiting)}"

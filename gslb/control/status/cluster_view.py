@@ -12,6 +12,7 @@ from operator import attrgetter
 
 from gslb.common.json_documents import json_fields
 from gslb.common.text import NAMES_MAX, quoted, some_names
+from gslb.config.schema.alerts import traits_of
 from gslb.control.status.cluster_facts import ClusterFacts, NodeFacts, RegionFacts
 from gslb.control.status.cluster_responses import (
     BusyService,
@@ -111,10 +112,8 @@ def _delayed_failovers(facts: ClusterFacts) -> Iterator[str]:
 
 def _automatic_failback(facts: ClusterFacts) -> Iterator[str]:
     """Say which regions will get their clients back without a command."""
-    rules = {"region_down", "region_degraded"}
-    failed = {
-        one.subject.region for one in facts.problems if one.rule in rules and one.subject.region
-    }
+    moving = (one for one in facts.problems if traits_of(one.rule).moves_clients)
+    failed = {one.subject.region for one in moving if one.subject.region}
     for service in facts.services:
         if service.is_active_passive:
             failed -= {region.name for region in service.regions}

@@ -35,8 +35,9 @@ from dataclasses import replace
 from operator import attrgetter
 
 from gslb.common.text import NAMES_MAX, some_names
+from gslb.config.schema.alerts import traits_of
 from gslb.control.health.problems.pools import FAILING_SHARE
-from gslb.control.problems.merge import ClusterProblem
+from gslb.control.problems.merge import ClusterProblem, Key
 from gslb.control.status.cluster_facts import ClusterFacts
 from gslb.control.status.cluster_responses import ClientImpact, ClusterServiceErrors, ImpactLevel
 from gslb.control.status.traffic_flows import TrafficFlow, spillovers
@@ -57,10 +58,6 @@ _NO_ERRORS = "The measured error rate is normal"
 _SEEN = "errors seen by clients"
 _NO_REQUESTS = "There are no recent requests"
 _ALL_PASS = f"All health checks pass. {_NO_REQUESTS}"
-# The problems that the measured impact describes, with newer figures. Only an overload is a cause.
-_EFFECT_RULES = frozenset({"region_degraded", "error_rate", "latency"})
-_MEASURED_RULES = _EFFECT_RULES | {"pool_overloaded"}
-_FAILURE_RULES = _MEASURED_RULES | {"server_failing"}
 # The requests that wait now are compared with those that fail in this time.
 _COMPARED_S = 10.0
 
@@ -134,7 +131,7 @@ def _unserved(facts: ClusterFacts) -> ClientImpact | None:
         if leader.region in down and not leader.passing
     ]:
         text = f"{orphans[0]}: clients are sent to the last leader, which is down"
-        loss = "region_down", facts.status.leaders[orphans[0]].region
+        loss: Key = "region_down", facts.status.leaders[orphans[0]].region or ""
         since_unix_s = next(one.since_unix_s for one in facts.problems if one.key == loss)
         return ClientImpact(
             level="unknown",
@@ -180,7 +177,7 @@ def _without_impact(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpact
 
     text = _describe_problem(facts, cause)
     # A problem can begin before the next report of traffic shows its errors.
-    is_normal = all(problem.rule not in _MEASURED_RULES for problem in facts.problems)
+    is_normal = not any(traits_of(problem.rule).in_impact for problem in facts.problems)
     if has_requests and is_normal and not unknown:
         if level == "ok":
             return ClientImpact(level=level, text=_NO_ERRORS, cause=text)
@@ -198,7 +195,7 @@ def _find_cause(facts: ClusterFacts, impact: ClientImpact) -> ClusterProblem | N
     affected = impact.subject
     if affected is None:
         return None
-    problems = [problem for problem in facts.problems if problem.rule not in _EFFECT_RULES]
+    problems = [one for one in facts.problems if traits_of(one.rule).in_impact != "effect"]
     candidates = [problem for problem in problems if _may_affect(problem, affected)]
     if impact.level != "page":  # it may be minor, and must not hide a page
         candidates += [problem for problem in problems if problem.level == "page"]
@@ -217,7 +214,8 @@ def _may_affect(problem: ClusterProblem, affected: Subject) -> bool:
 def _has_ended(facts: ClusterFacts, problem: ClusterProblem) -> bool:
     """Return whether a problem is about the failed requests of a region that has recovered."""
     recovered = {region for _, region, traffic in facts.traffic_reports() if traffic.recovered}
-    return problem.rule in _FAILURE_RULES and problem.subject.region in recovered
+    traits = traits_of(problem.rule)
+    return bool(traits.in_impact or traits.fails_requests) and problem.subject.region in recovered
 
 
 def _largest(facts: ClusterFacts, problems: Iterable[ClusterProblem]) -> ClusterProblem | None:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from gslb.common.text import some_names
 from gslb.config.compile.shared_hosts import regions_by_address
+from gslb.config.schema.alerts import traits_of
 from gslb.config.schema.config import Config
 from gslb.config.validate.access_notes import RouteTable
 from gslb.config.validate.route_differences import route_differences
@@ -25,9 +26,6 @@ from gslb.model.regions import family_of
 from gslb.steering.restrictions import follows_leader
 from gslb.tools.drill.admin import DrilledEdgeStatus
 from gslb.tools.drill.switchover import Switchover
-
-# These alerts count even if they don't page: the server that is meant to remain may be the dead one.
-REDUNDANCY_RULES = frozenset({"name_server_unreachable", "store_unreachable"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +93,7 @@ class PreflightChecks:
     def cluster(self, status: DrilledEdgeStatus) -> Outcomes:
         findings = list(state_findings(status))
         for alert in status.alerts:
-            if alert.has_fired and (alert.level == "page" or alert.rule in REDUNDANCY_RULES):
+            if alert.has_fired and (alert.level == "page" or traits_of(alert.rule).blocks_drills):
                 text = f"an alert is active: {alert.rule} {alert.subject}"
                 is_ticket = alert.level != "page"  # a page would end the drill at once
                 findings.append(PreflightFinding(f"alert/{alert.rule}", text, can_accept=is_ticket))

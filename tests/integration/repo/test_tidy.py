@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from gslb.config.schema.alerts import RulesSection
 from tests.support.repo.source_files import (
     MODULES,
     ROOT,
@@ -263,18 +262,6 @@ def test_nobody_imports_what_another_module_keeps_to_itself() -> None:
         )
     ]
     assert private == []
-
-
-def test_every_problem_names_an_alert_rule() -> None:
-    """ProblemList silently drops a problem without a rule, as it does if the rule is disabled."""
-    rules = set()
-    for name in MODULES:
-        for node in nodes(name):
-            match node:
-                case ast.Call(func=ast.Name("Problem"), args=[ast.Constant(rule), *_]):
-                    rules.add(rule)
-    assert len(rules) > 20
-    assert rules - RulesSection.model_fields.keys() == set()
 
 
 def core_modules() -> list[str]:

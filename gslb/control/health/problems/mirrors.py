@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 
+from gslb.config.schema.alerts import traits_of
 from gslb.model import Region, Service, State, Status
 from gslb.model.problems import Problem
 from gslb.steering.restrictions import fenced_groups
 
 # With fewer, the next failure would affect clients.
 SUBSTITUTES_MIN = 2
-# The rules that can page for a fault of a single region.
-_RULES = frozenset({"region_down", "address_down", "capacity_short"})
 
 
 def with_mirror_tickets(
@@ -28,7 +27,7 @@ def with_mirror_tickets(
         name = problem.subject.region
         can_wait = (
             name in mirrors
-            and problem.rule in _RULES
+            and traits_of(problem.rule).spares_mirrors
             and all(
                 has_substitutes(service, region, status, is_starting=is_starting)
                 for service in services

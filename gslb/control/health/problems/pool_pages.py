@@ -30,6 +30,7 @@ from gslb.health.passive.passive_checks import (
     RequestSample,
 )
 from gslb.model import ServicePool, Status
+from gslb.model.alerts import RuleName
 from gslb.model.problems import Problem
 from gslb.model.traffic_weights import Factor
 
@@ -107,10 +108,11 @@ class PoolPages:
         self._health = health
         self._weights = weights
         self.fired: Collection[tuple[str, str]] = ()
-        self._pages: dict[tuple[str, str], _Page] = {}
+        self._pages: dict[tuple[RuleName, str], _Page] = {}
         self._with_problems: set[str | None] = set()  # pools
 
     def add(self, samples: Iterable[RequestSample], now: float) -> None:
+        rule: RuleName
         for sample in samples if self._pages else ():
             pool = sample.group.pool
             for rule in ("error_rate", "latency"):

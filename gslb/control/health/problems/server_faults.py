@@ -11,6 +11,7 @@ from gslb.common.text import quoted
 from gslb.control.health.problems.servers import Outlier, PoolWindow
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.model import Pool
+from gslb.model.alerts import RuleName
 from gslb.model.identifiers import ServerKey
 from gslb.model.problems import Problem, Subject
 
@@ -28,7 +29,6 @@ NOT_SENT = frozenset({"connect_failed", "connect_timeout", "tls_failed"})
 SLOW = "slow"
 FAILING = "failing"
 RESETS = "resets"
-_RULES = {SLOW: "server_slow", FAILING: "server_failing", RESETS: "server_failing"}
 _LOSS_VERBS = {
     "upstream_closed": "resets",
     "truncated": "truncates the response to",
@@ -194,9 +194,10 @@ def _effective_clients(clients: Mapping[str, int]) -> float:
 
 def problems_of(region: str, faults: Iterable[ServerFault]) -> Iterator[Problem]:
     """Yield a problem for each server, or one for a pool if many servers have the same fault."""
-    groups: dict[tuple[str, str], list[ServerFault]] = {}
+    groups: dict[tuple[RuleName, str], list[ServerFault]] = {}
     for fault in faults:
-        groups.setdefault((_RULES[fault.kind], fault.pool), []).append(fault)
+        rule: RuleName = "server_slow" if fault.kind == SLOW else "server_failing"
+        groups.setdefault((rule, fault.pool), []).append(fault)
     for (rule, pool), group in groups.items():
         if len(group) > SEPARATE_MAX:
             yield _pool_problem(rule, region, pool, group)
@@ -211,7 +212,7 @@ def problems_of(region: str, faults: Iterable[ServerFault]) -> Iterator[Problem]
             yield Problem(rule, subject, comparison, tuple(fault.notes))
 
 
-def _pool_problem(rule: str, region: str, pool: str, group: Sequence[ServerFault]) -> Problem:
+def _pool_problem(rule: RuleName, region: str, pool: str, group: Sequence[ServerFault]) -> Problem:
     subject = Subject(region=region, pool=pool)
     worst = max(group, key=lambda fault: fault.outlier.value)
     names = ", ".join(fault.outlier.server for fault in group[:NAMED_MAX])

@@ -14,8 +14,8 @@ import math
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
+from gslb.config.schema.alerts import traits_of
 from gslb.control.problems.merge import Key
-from gslb.control.problems.symptoms import REGION_DOWN_SYMPTOMS
 from gslb.control.status.history.entries import SHARED_KINDS
 from gslb.control.status.history.models import EventResponse, Incident, PastProblem
 from gslb.control.status.history.problem_periods import GAP_MAX_S, LEVEL_CHANGED
@@ -25,9 +25,6 @@ BEFORE_S = 15.0  # a server may be down for this long before its problem is list
 AFTER_S = 90.0  # alerts are resolved, and clients return, within about this time
 PROBLEMS_MAX = 200  # each is compared with every event; the events of the others are listed singly
 
-_MOVING_RULES = frozenset({"region_down", "region_degraded"})
-_EFFECT_RULES = frozenset({"error_rate", "latency"})
-_TRAFFIC_RULES = REGION_DOWN_SYMPTOMS | _MOVING_RULES
 # The events that say how a region's traffic is served. A renewed certificate is a coincidence.
 _STEP_KINDS = frozenset(
     {"region", "service", "services", "node", "pool", "server", "overload"}
@@ -48,20 +45,21 @@ class _Course:
     def __init__(self, periods: Sequence[PastProblem]) -> None:
         self._pages = [period for period in periods if period.level == "page"]
         self.worst = (self._pages or periods)[0]
-        self.region = self.worst.region if self.worst.rule in _TRAFFIC_RULES else None
+        self.traits = traits = traits_of(self.worst.rule)
+        self.region = self.worst.region if traits.in_down_region or traits.moves_clients else None
         self.keys = {(self.worst.rule, self.worst.component)}
         self.from_s = periods[0].from_unix_s
         self.to_s = max(map(_end_s, periods))
         self.steps: list[EventResponse] = []
         # A ticket may be open for a week. It explains only what happens as it begins and ends.
         self._eventful = [(self.from_s, self.from_s), (self.to_s, self.to_s)]
-        if serious := periods if self.worst.rule in _MOVING_RULES else self._pages:
+        if serious := periods if traits.moves_clients else self._pages:
             self._eventful.append((serious[0].from_unix_s, max(map(_end_s, serious))))
 
     def rank(self) -> tuple[float, ...]:
         """Pages rank highest, then causes, and then the longest."""
-        rule = self.worst.rule
-        is_cause = rule == "region_down", rule in _MOVING_RULES, rule not in _EFFECT_RULES
+        rule, traits = self.worst.rule, self.traits
+        is_cause = rule == "region_down", traits.moves_clients, not traits.measures_requests
         return bool(self._pages), *is_cause, self.to_s - self.from_s
 
     def explains(self, region: str | None, at_s: float) -> bool:
@@ -73,11 +71,11 @@ class _Course:
         if lesser.from_s > self.to_s or lesser.to_s > self.to_s + GAP_MAX_S:
             return False  # it would be shown as ended while it lasts
         has_followed = self.explains(lesser.region, lesser.from_s)
-        if lesser.worst.rule in _EFFECT_RULES:
+        if lesser.traits.measures_requests:
             # Errors may page for minutes before their cause is found, or clients are moved.
             return has_followed or lesser.explains(self.region, self.from_s)
         # Otherwise they may well be two faults, such as in different pools.
-        return has_followed and self.worst.rule in _MOVING_RULES
+        return has_followed and self.traits.moves_clients
 
     def absorb(self, lesser: _Course) -> None:
         self.keys |= lesser.keys

@@ -10,7 +10,7 @@ from annotated_types import Ge, Le, MaxLen
 
 from gslb.admin.request_schema import QueryModel, YesNo
 from gslb.health.overrides import TEXT_MAX
-from gslb.model.alerts import AlertLevel
+from gslb.model.alerts import AlertLevel, RuleName
 from gslb.model.drills import Verdict
 from gslb.model.keys import StrictModel, doc
 
@@ -137,7 +137,7 @@ class ServiceImpact:
 class PastProblem:
     """A problem that the status has listed, whether or not its alert has fired."""
 
-    rule: str
+    rule: RuleName
     component: Annotated[str, doc("the affected region, service, server or node")]
     region: str | None = None
     text: str

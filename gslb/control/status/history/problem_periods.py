@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from gslb.control.problems.merge import ClusterProblem
-from gslb.model.alerts import AlertLevel
+from gslb.model.alerts import AlertLevel, RuleName
 from gslb.model.problems import ProblemState
 
 TICKET_MIN_S = 1.5  # observers disagree for a moment whenever a state changes
@@ -23,7 +23,7 @@ STARTUP_S = 10.0  # the nodes and servers of a cluster don't all start at once
 PERIODS_MAX = 400  # at the same time; twice what the status lists
 LEVEL_CHANGED = "level changed"  # the state of an event, besides "began" and "ended"
 
-PeriodKey = tuple[str, str, AlertLevel]  # a rule, a component and a level
+PeriodKey = tuple[RuleName, str, AlertLevel]  # a rule, a component and a level
 
 
 @dataclass(slots=True)

@@ -12,11 +12,11 @@ from collections.abc import Container, Hashable, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from statistics import median_high, median_low
-from typing import TypeVar
+from typing import TypeVar, cast
 
 from gslb.control.status.history.models import EventResponse, PastOverride, PastProblem
 from gslb.control.status.history.problem_periods import GAP_MAX_S, PeriodKey
-from gslb.model.alerts import AlertLevel
+from gslb.model.alerts import AlertLevel, RuleName
 
 Interval = TypeVar("Interval", PastProblem, PastOverride)
 
@@ -90,7 +90,7 @@ def _episodes(events: Iterable[EventResponse]) -> dict[PeriodKey, list[_Episode]
     begun_in: dict[tuple[PeriodKey, str], _Episode] = {}  # by problem and node, until it ends there
     for event in sorted(events, key=lambda event: event.at):
         level: AlertLevel = "page" if event.details.get("alert_level") == "page" else "ticket"
-        key = (event.details.get("rule", ""), event.subject, level)
+        key = (cast("RuleName", event.details.get("rule", "")), event.subject, level)
         if event.state == "began":
             episodes = by_key.setdefault(key, [])
             if not episodes or not episodes[-1].includes(_start_s(event)):

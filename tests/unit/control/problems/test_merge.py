@@ -108,6 +108,7 @@ NAMES = [
     ("clock_skew", Subject(node="edge1"), "edge1"),
     ("service_down", Subject(aspect="fence eu, us"), "fence eu, us"),
     ("store_unreachable", Subject(aspect="redis://a:1"), "redis://a:1"),
+    ("rule_of_another_version", Subject(region="eu"), "eu"),
 ]
 
 

@@ -48,6 +48,7 @@ def test_errors_belong_to_the_failover_that_follows_them():
     [
         pytest.param(problem("error_rate", "page", 500, 600, "us"), id="another region"),
         pytest.param(problem("config_refused", "ticket", 500, 600), id="not about traffic"),
+        pytest.param(problem("removed_rule", "page", 500, 600), id="of an older version"),
         pytest.param(problem("servers_down", "ticket", 100, 600), id="much older"),
         pytest.param(problem("servers_down", "ticket", 500), id="goes on"),
         pytest.param(problem("region_down", "page", 640, 650), id="a second outage"),
