@@ -140,6 +140,7 @@ class Proxy:
         self._handover = False
         self._sweep_due = 0.0
         self._loads_due = 0.0
+        self._stream_suspects: set[int] = set()  # see `report_blocking_streams`
         # This records whether the previous sweep was late. See `_measure_load`.
         self._is_late = False
         self._congested_until = 0.0
@@ -590,7 +591,9 @@ class Proxy:
             self._loads_due = now + LOADS_INTERVAL_S - SWEEP_INTERVAL_S / 2
             runtime.sweeper.start(self._publish_loads, now)
             if any(pool.timing_out for pool in self.pools.values()):
-                runtime.sweeper.start(report_blocking_streams, self.connections)
+                runtime.sweeper.start(
+                    report_blocking_streams, self.connections, self._stream_suspects
+                )
             if failures := runtime.failures.take():
                 self.report_failures(failures)
             if samples := self.meter.take():

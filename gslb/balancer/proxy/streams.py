@@ -88,22 +88,39 @@ def notice_event_stream(exchange: HttpExchange, head: bytes) -> bytes:
     return head
 
 
-def report_blocking_streams(connections: Collection[ClientSide]) -> Sweep:
-    """Report one unfinished transfer or tunnel at a server whose check times out, if there is any."""
+def report_blocking_streams(connections: Collection[ClientSide], suspects: set[int]) -> Sweep:
+    """Report one stream at a server whose check times out, if there is any.
+
+    Any response is incomplete for a moment, and an overloaded server always has some of those. So a
+    request only counts if the previous sweep, a second ago, has found it unfinished, too.
+
+    Args:
+        connections: Those of all clients.
+        suspects: The numbers of the requests that the previous sweep has found. This one updates it.
+    """
+    found = set()
     for connection in surviving(connections):
-        pool = connection.request.pool
-        if pool is not None and _may_block(connection.request, pool):
-            client = connection.client_address().decode()
-            limit = BuiltinLimit.BLOCKING_STREAMS
-            pool.runtime.limit_log.reached(limit, pool=pool.name, client=client)
-            return
+        request = connection.request
+        pool = request.pool
+        if pool is not None and _may_block(request, pool):
+            if request.number in suspects:
+                client = connection.client_address().decode()
+                limit = BuiltinLimit.BLOCKING_STREAMS
+                pool.runtime.limit_log.reached(limit, pool=pool.name, client=client)
+                return
+            found.add(request.number)
         yield
+    suspects.clear()
+    suspects.update(found)
 
 
 def _may_block(request: UpstreamRequest, pool: ProxyPool) -> bool:
     if request.server is None or request.server.id not in pool.timing_out:
         return False
-    is_stream = request.phase == STREAMING or bool(request.body_left)
+    # A body of known length ends as soon as its server can send it, unless the client holds it up.
+    has_length = request.upstream is not None and request.upstream.body_left > 0
+    is_open_ended = request.phase == STREAMING and (request.is_paced or not has_length)
+    is_stream = is_open_ended or bool(request.body_left)
     return is_stream and pool.state.pool.stream_slots != "none"
 
 

@@ -30,6 +30,7 @@ WEBSOCKET = GET[:-2] + SWITCH
 UNANNOUNCED = GET.replace(b"GET /", b"GET /events")
 EVENTS = UNANNOUNCED[:-2] + b"Accept: text/event-stream\r\n\r\n"
 PROMPT = EVENTS.replace(b"GET", b"POST")
+STALLED = GET.replace(b"GET /", b"GET /stalled")
 UPLOAD = b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
 
 
@@ -43,6 +44,10 @@ async def serve(server, reader, writer):
         elif b"/events" in head:
             writer.write(b"HTTP/1.1 200 OK\r\nDate: x\r\nContent-Type: text/event-stream\r\n")
             writer.write(b"Transfer-Encoding: chunked\r\n\r\n")
+        elif b"/stalled" in head:
+            writer.write(OK[:-1])
+        elif b"/large" in head:
+            writer.write(OK.replace(b"Length: 2", b"Length: 99999999") + bytes(32_000_000))
         elif b"/silent" not in head:
             writer.write(OK)
 
@@ -269,6 +274,15 @@ async def test_an_abandoned_stream_counts_while_it_holds_its_slot(node_with):
     assert await node.ask(EVENTS) == [200]
 
 
+def blocking_reports(worker, suspects, timing_out="web-1"):
+    """Sweep once while the check of a server times out, and return the reports so far."""
+    worker.proxy.swap(World(worker.plan, Status(timing_out={f"web/{timing_out}": True})))
+    list(report_blocking_streams(worker.proxy.connections, suspects))
+    worker.proxy.swap(World(worker.plan, Status()))  # or the proxy would sweep by itself
+    limit = BuiltinLimit.BLOCKING_STREAMS
+    return worker.count(LIMIT_REACHED, limit=limit.label, key=limit.region_key)
+
+
 @pytest.mark.parametrize(
     ("setting", "sent", "timing_out", "reports"),
     [
@@ -276,6 +290,7 @@ async def test_an_abandoned_stream_counts_while_it_holds_its_slot(node_with):
         ("event_streams", EVENTS, "web-1", 1),
         ("event_streams", UPLOAD, "web-1", 1),
         ("event_streams", GET.replace(b"GET /", b"GET /silent"), "web-1", 0),
+        ("event_streams", STALLED, "web-1", 0),
         ("event_streams", WEBSOCKET, "web-2", 0),
         ("none", WEBSOCKET, "web-1", 0),
     ],
@@ -286,13 +301,31 @@ async def test_streams_are_reported_if_the_check_of_their_server_times_out(
     node = await node_with(0, stream_slots=setting)
     reader, _ = await node.send(sent)
     await until(lambda: node.servers[0].heads)
-    if sent in (WEBSOCKET, EVENTS):
+    if sent in (WEBSOCKET, EVENTS, STALLED):
         await read_head(reader)
-    worker = node.workers[0]
-    worker.proxy.swap(World(worker.plan, Status(timing_out={f"web/{timing_out}": True})))
-    list(report_blocking_streams(worker.proxy.connections))
-    limit = BuiltinLimit.BLOCKING_STREAMS
-    assert worker.count(LIMIT_REACHED, limit=limit.label, key=limit.region_key) == reports
+    suspects = set()
+    assert blocking_reports(node.workers[0], suspects, timing_out) == 0
+    assert blocking_reports(node.workers[0], suspects, timing_out) == reports
+
+
+async def test_a_download_that_waits_for_its_client_is_reported_as_a_stream(node_with):
+    node = await node_with(0)
+    await node.send(GET.replace(b"GET /", b"GET /large"))
+    suspects = set()
+    await until(lambda: blocking_reports(node.workers[0], suspects))
+
+
+async def test_responses_that_are_incomplete_for_a_moment_are_not_reported_as_streams(node_with):
+    node = await node_with(0)
+    reader, writer = await node.send(b"")
+    suspects = set()
+    for _ in range(3):
+        writer.write(UNANNOUNCED)
+        await read_head(reader)
+        assert blocking_reports(node.workers[0], suspects) == 0
+        (server,) = node.servers[0].writers
+        server.write(b"0\r\n\r\n")
+        await reader.readuntil(b"0\r\n\r\n")
 
 
 async def test_the_streams_of_other_nodes_count_towards_the_share(node_with):
