@@ -5,16 +5,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from gslb.config.load import load
-from gslb.tools.demo.cluster import Cluster
 from tests.lab.interop.apps.application import DEBIAN_PYTHON
-from tests.support.clusters.default_cluster import START_S, program, wait_for_port
-from tests.support.clusters.sandbox import free_port, settled_status, until
-from tests.support.config.config_file import ConfigFile
+from tests.support.clusters.default_cluster import program, wait_for_port
+from tests.support.clusters.sandbox import free_port
+from tests.support.clusters.single_region import HOST, single_region
 from tests.support.proxy.reference_proxies import haproxy_at, nginx_of
 
 HERE = Path(__file__).parent
-HOST = "127.0.0.1"
 SERVERS = 2  # in each pool
 SERVER_WORKERS = 2
 GSLB_WORKERS = 4
@@ -92,48 +89,13 @@ def haproxy(folder: Path, pools: Sequence[Pool]) -> Iterator[int]:
         yield port
 
 
-@contextlib.contextmanager
-def gslb(folder: Path, pools: Sequence[Pool]) -> Iterator[int]:
+def gslb(folder: Path, pools: Sequence[Pool]) -> contextlib.AbstractContextManager[int]:
     """Runs the only region of a cluster, and yields its port."""
-    port = free_port()
-    admin = f"{HOST}:{free_port()}"
-    shared = {
-        "cluster": "overload",
-        "geo": {"database": None},
-        "state": {"redis": []},
-        "zones": {"example.com": {"nameservers": {"ns1": ["192.0.2.53"]}}},
-        "services": {pool.service: {"regions": ["region"]} for pool in pools},
+    balancer = {
+        "routes": [{"match": {"host": pool.service}, "pool": pool.name} for pool in pools],
+        "pools": {pool.name: _pool_settings(pool) for pool in pools},
     }
-    region = {
-        "region": "region",
-        "location": {"latitude": 0, "longitude": 0},
-        "addresses": [HOST],
-        "url": f"http://{HOST}:{port}",
-        "balancer": {
-            "workers": GSLB_WORKERS,
-            "listen": [f"{HOST}:{port}"],
-            "admin": admin,
-            "routes": [{"match": {"host": pool.service}, "pool": pool.name} for pool in pools],
-            "pools": {pool.name: _pool_settings(pool) for pool in pools},
-        },
-    }
-    config = folder / "config"
-    config.mkdir()
-    ConfigFile(config / "gslb.yaml").write(shared)
-    ConfigFile(config / "region.yaml").write(region)
-
-    def is_ready() -> bool:
-        processes = settled_status(f"http://{admin}")["processes"]
-        return sum(one["role"] == "worker" and one["ready"] for one in processes) == GSLB_WORKERS
-
-    cluster = Cluster(load(config, environment={}), config, folder)
-    try:
-        cluster.start("region")
-        until(is_ready, START_S, "all workers are ready")
-        yield port
-    finally:
-        cluster.kill("region")
-    assert "Traceback" not in (folder / "region.log").read_text(), f"see {folder}/region.log"
+    return single_region(folder, [pool.service for pool in pools], GSLB_WORKERS, balancer)
 
 
 def _pool_settings(pool: Pool) -> dict[str, object]:
