@@ -152,6 +152,7 @@ lock:  ## lock the newest release of each package, with its hashes, in requireme
 	$(LOCK) pyproject.toml --extra build --extra demo --constraint requirements-dev.txt --output-file requirements-demo.txt
 	$(LOCK) pyproject.toml --extra build --constraint requirements-dev.txt --output-file requirements.txt
 	$(LOCK) --group tools --python-version 3.11 --output-file .ci/requirements-tools.txt
+	$(LOCK) --group servers --python-version 3.11 --output-file tests/lab/interop/servers/requirements.txt
 
 clean:  ## remove .venv and all generated files
 	rm -rf .venv .gslb build dist *.egg-info .coverage .cache gslb/edge/dns/*.so

@@ -16,6 +16,7 @@ jobs:
       matrix:
         command:
           - make -C tests/lab apps
+          - make -C tests/lab servers
           - make -C tests/lab paths
           - make -C tests/lab image
           - make -C tests/lab acme-faults

@@ -11,7 +11,7 @@ export PATH := $(PATH):/usr/sbin:/sbin
 unexport PYTHONDONTWRITEBYTECODE
 
 .NOTPARALLEL:
-.PHONY: help .venv fresh guards image screenshots cluster clients overload drill-report attack combinations differential failover-load deployment primary apps paths testssl acme-faults kubernetes fuzz fuzz-codec fuzz-framing fuzz-udp soak newest newest-python oldest
+.PHONY: help .venv fresh guards image screenshots cluster clients overload drill-report attack combinations differential failover-load deployment primary apps servers paths testssl acme-faults kubernetes fuzz fuzz-codec fuzz-framing fuzz-udp soak newest newest-python oldest
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' tests/lab/Makefile | sed -E 's/:[^#]*## */\t/' | expand -t 18
@@ -36,6 +36,11 @@ help:  ## list the targets
 	rm -rf .cache/django
 	$(BIN)/python -m pip --quiet install --target .cache/django --requirement tests/lab/$<
 	@touch .cache/django/.installed
+
+../../.cache/servers/.installed: interop/servers/requirements.txt | .venv
+	rm -rf .cache/servers
+	$(BIN)/python -m pip --quiet install --require-hashes --no-deps --target .cache/servers --requirement tests/lab/$<
+	@touch .cache/servers/.installed
 
 fresh:  ## run `make demo` and `make test` as an ordinary user on a new, minimal Debian; FRESH=--help lists the options
 	.ci/apt mmdebstrap:mmdebstrap
@@ -110,6 +115,12 @@ apps: .venv  ## run git, S3, Django, etcd, a browser and databases behind gslb; 
 	@# Debian has no SeaweedFS. Without it and without micromamba, S3 fails.
 	-command -v weed .cache/seaweedfs/bin/weed || micromamba create -qy -p .cache/seaweedfs -c conda-forge seaweedfs
 	PATH="$$PATH:$(ROOT)/.cache/seaweedfs/bin" $(BIN)/python -m tests.lab.interop.apps $(APPS)
+
+servers: .venv ../../.cache/servers/.installed  ## reload, restart and overload real servers behind gslb, nginx and HAProxy; SERVERS=--help lists the options
+	.ci/apt ip:iproute2 nginx:nginx haproxy:haproxy node:nodejs puma:puma /usr/share/doc/ruby-rack:ruby-rack \
+		apache2:apache2-bin /usr/lib/apache2/modules/libphp8.2.so:libapache2-mod-php8.2 \
+		uwsgi:uwsgi-core /usr/lib/uwsgi/plugins/python3_plugin.so:uwsgi-plugin-python3
+	exec $(BIN)/python -m tests.lab.interop.servers $(SERVERS)
 
 paths: .venv  ## look for a spelling of a restricted path that passes, with real servers; SEED=7 tries others
 	.ci/apt nginx:nginx go:golang-go node:nodejs /usr/share/nodejs/express:node-express javac:default-jdk-headless \

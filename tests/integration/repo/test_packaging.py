@@ -243,12 +243,20 @@ def test_the_lock_files_have_what_is_declared() -> None:
             assert version and version in requirement.specifier, f"{requirement}: run `make lock`"
 
 
-def test_the_tools_have_a_lock_file_of_their_own() -> None:
-    tools = locked(".ci/requirements-tools.txt")
-    assert all(hashes for _, hashes in tools.values())
-    declared = tomllib.loads((ROOT / "pyproject.toml").read_text())["dependency-groups"]["tools"]
+GROUP_LOCKS = {
+    "tools": ".ci/requirements-tools.txt",
+    "servers": "tests/lab/interop/servers/requirements.txt",
+}
+LOCK_FILES = [*ROOT.glob("requirements*.txt"), *(ROOT / name for name in GROUP_LOCKS.values())]
+
+
+@pytest.mark.parametrize("group", GROUP_LOCKS)
+def test_a_dependency_group_has_a_lock_file_of_its_own(group: str) -> None:
+    pins = locked(GROUP_LOCKS[group])
+    assert all(hashes for _, hashes in pins.values())
+    declared = tomllib.loads((ROOT / "pyproject.toml").read_text())["dependency-groups"][group]
     for requirement in map(Requirement, declared):
-        version, _ = tools[normal(requirement.name)]
+        version, _ = pins[normal(requirement.name)]
         assert version in requirement.specifier, f"{requirement}: run `make lock`"
         assert normal(requirement.name) not in locked("requirements-dev.txt")
 
@@ -290,13 +298,13 @@ def test_contributing_explains_each_dependency_and_no_other() -> None:
 
 def test_the_lock_files_name_no_registry() -> None:
     """Everybody installs from the registry that their pip is set up for."""
-    for file in (*ROOT.glob("requirements*.txt"), ROOT / ".ci/requirements-tools.txt"):
+    for file in LOCK_FILES:
         assert "://" not in file.read_text()
 
 
 def test_the_lock_files_allow_only_wheels() -> None:
     """To build a package from source, pip would fetch build dependencies that are not locked."""
-    for file in (*ROOT.glob("requirements*.txt"), ROOT / ".ci/requirements-tools.txt"):
+    for file in LOCK_FILES:
         assert re.findall(r"^-.*", file.read_text(), re.MULTILINE) == ["--only-binary :all:"]
 
 
