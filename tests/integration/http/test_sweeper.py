@@ -1,9 +1,11 @@
 """Sweeps advance in small steps, and reach every item."""
 
 import asyncio
+import math
+import weakref
 
 from gslb.common.tasks import FailureLog
-from gslb.http.sweeper import ITEMS_PER_S, STEP_ITEMS, Sweeper, surviving
+from gslb.http.sweeper import ITEMS_PER_S, REST_MAX_S, STEP_ITEMS, Sweeper, SweepSchedule, surviving
 from tests.support.clocks.async_wait import until
 from tests.support.clocks.manual_clock import ManualClock
 
@@ -53,3 +55,31 @@ async def test_an_exception_stops_neither_other_sweeps_nor_the_next_one(monkeypa
     await until(lambda: len(visited) == 1000)
     sweeper.start(broken)
     await until(lambda: len(errors) == 2)
+
+
+def test_a_connection_that_nobody_wakes_is_visited_all_the_same():
+    schedule = SweepSchedule()
+    schedule.add("forgotten")
+    schedule.rest("forgotten", "idle", until=math.inf, now=0.0)
+    list(schedule.wake_due(REST_MAX_S - 1))
+    assert (schedule.awake, schedule.count_resting()) == (set(), {"idle": 1})
+
+    list(schedule.wake_due(REST_MAX_S))
+    assert (schedule.awake, schedule.count_resting()) == ({"forgotten"}, {})
+
+
+def test_a_schedule_keeps_nothing_of_a_removed_connection():
+    class Owner:
+        pass
+
+    schedule = SweepSchedule()
+    connection, pool = Owner(), Owner()
+    references = weakref.ref(connection), weakref.ref(pool)
+    schedule.add(connection)
+    schedule.rest(connection, pool, until=10.0, now=0.0)
+    schedule.remove(connection)
+    schedule.wake(connection)  # a late event
+    schedule.rest(connection, pool, until=10.0, now=0.0)
+
+    del connection, pool
+    assert [reference() for reference in references] == [None, None]
