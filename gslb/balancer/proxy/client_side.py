@@ -120,6 +120,9 @@ class ClientSide(HttpConnection):
 
     def response_done(self) -> None:
         """Start the next request after a complete response, or close the connection."""
+        runtime = self.runtime
+        if self in runtime.sweep_schedule.resting:
+            runtime.sweep_schedule.wake(self)
         self.forwarded_for = b""
         if self.writer.closing or self.request.body_left:
             # If the client may still be sending, linger before closing. Unread data would cause a
@@ -133,7 +136,7 @@ class ClientSide(HttpConnection):
         else:
             # This is the common case of `_wait_for_next`, inlined to save a call.
             self.phase = IDLE
-            self.deadline = self.runtime.keepalive_deadline
+            self.deadline = runtime.keepalive_deadline
 
     def _process_buffered(self) -> None:
         """Process the data that was buffered while reading was paused."""
@@ -385,6 +388,7 @@ class ClientSide(HttpConnection):
         """Close the connection now. With `truncated`, the client can tell that the body is cut."""
         truncated = truncated or (self.phase == BUSY and self.request.phase == STREAMING)
         self.phase = CLOSED
+        self.runtime.sweep_schedule.wake(self)
 
         # HTTP/1.0 has no chunks, so a normal close would look like the end of the body.
         if truncated and not self.writer.minor:

@@ -81,6 +81,7 @@ class Connection(ClientSide):
         "_read_at",
         "_shared",
         "_suffix",
+        "_swept_deadline",
         "handler",
     )
 
@@ -96,6 +97,7 @@ class Connection(ClientSide):
         self._has_pipelined = False
         self._departure = Departure()
         self._read_at = 0.0  # when data was last read
+        self._swept_deadline = 0.0  # see `may_rest`
 
         # `_suffix` holds the forwarding fields that are appended to plain heads. It is valid as
         # long as the Host field equals `_host`.
@@ -117,6 +119,8 @@ class Connection(ClientSide):
         runtime = self.runtime
         runtime.received += len(data)
         self._read_at = runtime.clock()
+        if self in runtime.sweep_schedule.resting:
+            runtime.sweep_schedule.wake(self)
 
         # A new request can begin only in the phase IDLE, which is 0.
         try:
@@ -131,10 +135,13 @@ class Connection(ClientSide):
                 raise
 
     def plain_received(self, data: bytes, head: PlainHead, end: int) -> None:
-        if self.phase or self.runtime.is_congested:
+        runtime = self.runtime
+        if self.phase or runtime.is_congested:
             self.data_received(data)
         else:
-            self.runtime.received += len(data)
+            runtime.received += len(data)
+            if self in runtime.sweep_schedule.resting:
+                runtime.sweep_schedule.wake(self)
             try:
                 self._accept_plain(data, head, end)
             except Exception:
@@ -408,6 +415,7 @@ class Connection(ClientSide):
     def pause_writing(self) -> None:
         """Buffer the server's response or stop reading it, because the client reads slowly."""
         self.write_paused = True
+        self.runtime.sweep_schedule.wake(self)
 
         # This may be called while a head is being written, which no error response may follow.
         with Recovering("a request", self.abort):
@@ -463,6 +471,7 @@ class Connection(ClientSide):
         """
         if self.phase not in (BUSY, DEFERRED):
             return False
+        self.runtime.sweep_schedule.wake(self)
         self._note_close()
         if self.phase == DEFERRED:
             # The EOF is read again when the request has started.
@@ -595,6 +604,29 @@ class Connection(ClientSide):
             super()._crashed()
 
     # Timeouts, draining and closing
+
+    def may_rest(self, now: float) -> bool:
+        """Whether the sweeps have nothing to do here but to wait for a deadline. Each sweep asks once.
+
+        That is so between requests, in a tunnel, and while a response waits for its server's next part.
+        """
+        request = self.request
+        if self.phase in (IDLE, TUNNEL):
+            deadline = self.deadline
+        elif self.phase == BUSY and request.phase == STREAMING and not request.has_unsent_body:
+            deadline = request.deadline
+        else:
+            return False
+
+        # Any traffic moves the deadline. For a busy connection, resting would cost more than it saves.
+        if deadline != self._swept_deadline:
+            self._swept_deadline = deadline
+            return False
+
+        # Only the sweep notices the close of a paused socket, and the ResourceGuard watches buffers.
+        if self.socket.paused or self.writer.backlog is not None or self.transit_bytes():
+            return False
+        return self.observe_progress(now) is None
 
     def expire(self) -> None:
         """Handle a deadline that has passed. The proxy's sweep calls it."""

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import time
-from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
@@ -291,6 +291,7 @@ class Proxy:
         counters = self._counters(plan)
         self._slots = counters.slots
         self.runtime.configure(plan, balancer, counters)
+        self.runtime.sweep_schedule.wake_all()  # a timeout may have become shorter
         self.guard.memory.limit_bytes = balancer.buffers.memory_bytes or self._default_buffer_bytes
         self.guard.memory.body_bytes_max = balancer.buffers.body_bytes
         self.guard.disk.limit_bytes = balancer.buffers.disk_bytes
@@ -442,6 +443,11 @@ class Proxy:
     def connections(self) -> set[Connection]:
         return cast("set[Connection]", self.runtime.connections)
 
+    @property
+    def _awake(self) -> set[Connection]:
+        """The connections that don't rest: see `Connection.may_rest`."""
+        return cast("set[Connection]", self.runtime.sweep_schedule.awake)
+
     def _choose_inspection(self) -> None:
         """Give the routes their additional steps while requests may leave or be refused."""
         is_passive = self.failover.is_held or self.failover.is_standby
@@ -562,7 +568,7 @@ class Proxy:
         due = self._sweep_due
         self._sweep_due = now + SWEEP_INTERVAL_S
         self._measure_load(now - due if due else 0.0, now)
-        self.guard.sweep(self.connections, now)
+        self.guard.sweep(self._awake, now)
         self._choose_inspection()
 
         if self._closes_connections:
@@ -641,70 +647,78 @@ class Proxy:
 
     def _expire_overdue(self, now: float) -> Sweep:
         """End connections and requests that are past their deadline, and count active ones."""
-        requests = Counter[ProxyPool]()
-        without_server = 0  # buffered uploads and downloads, and requests that wait
-        tunnels = 0
+        schedule = self.runtime.sweep_schedule
+        yield from schedule.wake_due(now)
+
         # Idle connections of another balancer that are about to close don't count as active,
         # because no client waits for their end.
         closing_idle = set()
         drains = self.runtime.draining or self.failover.draining
+        allows_rest = not self._closes_connections
 
-        for connection in surviving(self.connections):
+        counts = schedule.count_resting()
+        for connection in surviving(self._awake):
             phase = connection.phase
             if drains and phase == IDLE and connection.writer.closing and connection.peer.trusted:
                 closing_idle.add(connection)
             try:
-                if phase == BUSY:
-                    request = connection.request
-                    if request.server is not None and request.pool is not None:
-                        requests[request.pool] += 1
-                    else:
-                        without_server += 1
-                    self._check_request(connection, now)
-                elif phase == DEFERRED:  # it waits for us, so its client can't be late
-                    without_server += 1
-                elif phase == TUNNEL:
-                    tunnels += 1
-                    self._check_tunnel(connection, now)
-                elif connection.deadline < now:
-                    connection.expire()
+                # Buffered uploads and downloads have no server, and neither do requests that wait.
+                has_server = phase == BUSY and connection.request.server is not None
+                group = phase, connection.request.pool if has_server else None
+                counts[group] += 1
+                due_at = self._check(connection, now)
+                if allows_rest and connection.phase == phase and connection.may_rest(now):
+                    schedule.rest(connection, group, due_at, now)
             except Exception:
                 with connection.contained():
                     raise
             yield
 
         for pool in (*self.pools.values(), *self._region_pools.values()):
-            pool.active = requests[pool]
-        counts = (
+            pool.active = counts[BUSY, pool]
+        gauges = (
             self.active - len(closing_idle & self.connections),
-            requests.total() + without_server,
-            tunnels,
+            sum(count for (phase, _), count in counts.items() if phase in (BUSY, DEFERRED)),
+            counts[TUNNEL, None],
         )
-        for index, value in zip(self._active_cells, counts, strict=True):
+        for index, value in zip(self._active_cells, gauges, strict=True):
             self._cells[index] = value
 
-    def _check_tunnel(self, connection: Connection, now: float) -> None:
-        # A tunnel always sets its deadline by the balancer's timeout.
-        extra_s = connection.request.deadlines.timeouts.tunnel_s - self.runtime.timeouts.tunnel_s
-        if connection.deadline + extra_s < now:
-            connection.expire()
+    def _check(self, connection: Connection, now: float) -> float:
+        """Enforce the deadlines of a connection, and return the earliest one."""
+        if connection.phase == BUSY:
+            return self._check_request(connection, now)
+        if connection.phase == DEFERRED:  # it waits for us, so its client can't be late
+            return now
 
-    def _check_request(self, connection: Connection, now: float) -> None:
-        """Hedge a request that is slow, and end one that is overdue or abandoned."""
+        deadline = connection.deadline
+        if connection.phase == TUNNEL:
+            # A tunnel always sets its deadline by the balancer's timeout.
+            timeouts = connection.request.deadlines.timeouts
+            deadline += timeouts.tunnel_s - self.runtime.timeouts.tunnel_s
+        if deadline < now:
+            connection.expire()
+        return deadline
+
+    def _check_request(self, connection: Connection, now: float) -> float:
+        """Hedge a request that is slow, and end one that is overdue or abandoned. See `_check`."""
         request = connection.request
-        self.meter.watch(connection.handler.exchange, now)
+        exchange = connection.handler.exchange
+        self.meter.watch(exchange, now)
         if self._count_if_slow(connection):
             connection.handler.hedge()
 
         is_running = request.server is not None or request.phase == STREAMING
         total_s = request.deadlines.timeouts.total_s
-        if is_running and total_s and request.started - request.collected_s + total_s < now:
+        total_deadline = request.started - request.collected_s + (total_s or math.inf)
+        if is_running and total_deadline < now:
             request.expire_total()
         elif request.deadline < now:
             connection.expire()
 
         if connection.phase == BUSY and connection.socket.paused:
             connection.end_if_abandoned(now)
+        return min(request.deadline, total_deadline, self.meter.stalls_at(exchange))
 
     def _count_if_slow(self, connection: Connection) -> bool:
         exchange = connection.handler.exchange
@@ -746,6 +760,7 @@ class Proxy:
         for connection in surviving(self.connections):
             if not self._closes_connections:
                 return  # the drain was cancelled
+            self.runtime.sweep_schedule.wake(connection)
             self._drain_connection(connection)
             yield
 

@@ -12,6 +12,7 @@ then added to the counts.
 
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import lru_cache
@@ -408,6 +409,10 @@ class RequestMeter:
             exchange.progress_seen(now)
         elif exchange.request.phase == STREAMING and now - exchange.silent_since > STALL_MIN_S:
             self._count_stall(exchange, now)
+
+    def stalls_at(self, exchange: HttpExchange) -> float:
+        """Return when `watch` must see a response again if it stays silent."""
+        return math.inf if exchange.silent_since is None else exchange.silent_since + STALL_MIN_S
 
     def completed(self, exchange: HttpExchange, status_line: bytes) -> None:
         if exchange.silent_since is not None and status_line[9] == _SUCCESS:

@@ -21,6 +21,7 @@ from gslb.http.listeners.http_server import HttpConnection, HttpServer
 from gslb.http.request import host_name
 from gslb.http.request_head import Field, extra_special_for
 from gslb.http.scheduler import TurnWatch, get_scheduler
+from gslb.http.sweeper import SweepSchedule
 from gslb.model import Address, Balancer, BuiltinLimit, Plan, Timeouts
 
 
@@ -55,6 +56,8 @@ class Runtime(HttpServer):
         self.is_ready = True  # see READY_PATH
         self.failures = FailureTable()
         self.scheduler = get_scheduler()
+        # The group of a connection is its phase, and the pool at whose server it has a request.
+        self.sweep_schedule = SweepSchedule[object, tuple[int, object]]()
         # The worker is short of CPU time or of connections. See `Connection._defer`.
         self.is_congested = False
         # The deadlines of a wait that begins now. They are set by `tick`.
@@ -133,8 +136,13 @@ class Runtime(HttpServer):
 
     def add(self, connection: HttpConnection) -> None:
         self._cells[self._connections] += 1
+        self.sweep_schedule.add(connection)
         super().add(connection)
         self.is_congested = self.is_congested or self.clients.has_overflow
+
+    def remove(self, connection: HttpConnection) -> None:
+        self.sweep_schedule.remove(connection)
+        super().remove(connection)
 
     def peer(self, address: Address, scheme: bytes) -> Peer:
         """Describe the peer of a new connection, including whether it is a trusted proxy."""

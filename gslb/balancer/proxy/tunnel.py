@@ -173,6 +173,8 @@ class TunnelEnd(asyncio.Protocol):
         """Forward data from the server. ClientEnd has the other direction."""
         client = self.tunnel.client
         client.deadline = client.runtime.tunnel_deadline
+        if client in client.runtime.sweep_schedule.resting:
+            client.runtime.sweep_schedule.wake(client)
         client.runtime.sent += len(data)
 
         if len(data) > LARGE_READ_BYTES:
@@ -218,6 +220,8 @@ class ClientEnd(TunnelEnd):
         client = self.tunnel.client
         runtime = client.runtime
         client.deadline = runtime.tunnel_deadline
+        if client in runtime.sweep_schedule.resting:
+            runtime.sweep_schedule.wake(client)
         runtime.received += len(data)
 
         if len(data) > LARGE_READ_BYTES:
@@ -246,6 +250,8 @@ class WebSocketEnd(TunnelEnd):
         client = self.tunnel.client
         runtime = client.runtime
         client.deadline = runtime.tunnel_deadline
+        if client in runtime.sweep_schedule.resting:
+            runtime.sweep_schedule.wake(client)
         size = len(data)
         runtime.sent += size
 

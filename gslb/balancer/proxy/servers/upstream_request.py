@@ -446,6 +446,8 @@ class UpstreamRequest:
     def body_moved(self) -> None:
         """Restart the idle timeout, because the request's or the response's body has made progress."""
         self.deadline = self.deadlines.idle_deadline
+        if self._downstream in self.runtime.sweep_schedule.resting:
+            self.runtime.sweep_schedule.wake(self._downstream)
 
     def client_is_slow(self, deadline: float) -> None:
         """Wait longer for a client that still sends or reads."""

@@ -43,7 +43,7 @@ from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
 from gslb.http.request import Request
-from gslb.http.sweeper import Sweep, Sweeper, surviving
+from gslb.http.sweeper import Sweep, Sweeper, SweepSchedule, surviving
 from gslb.model import AccessRule, BuiltinLimit, Listener, Plan, Server, Timeouts
 from gslb.model.server_address import server_address, unix_path
 
@@ -86,6 +86,9 @@ class Forwarder:
         self.sessions: set[TcpSession] = set()
         self.internal_connections: Mapping[str, int] = {}  # by pool, at the last sweep
         self._sweeper = Sweeper(self.clock)
+        self.sweep_schedule = SweepSchedule["TcpSession", tuple[str, bool]]()  # see `group`
+        # The pools and the servers whose connections had to close at the last sweep.
+        self._closing: tuple[set[str], dict[str, set[str]]] = set(), {}
         self.clients = clients
         self.limit_log = LimitLog()
         self.listeners: dict[str, TcpListener] = {}
@@ -135,19 +138,24 @@ class Forwarder:
 
     def _sweep(self) -> None:
         self._timer = self.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
-        self.drain.update(
-            self.clock(), self.closed_pools(), must_clients_leave=self._must_clients_leave()
-        )
+        closed_pools = self.closed_pools()
+        must_clients_leave = self._must_clients_leave()
+        self.drain.update(self.clock(), closed_pools, must_clients_leave=must_clients_leave)
+
+        # Only a change counts, because a closed pool or a server that is down may last for days.
+        servers = {name: set(pool.servers_to_close) for name, pool in self.pools().items()}
+        closing = set(closed_pools), servers
+        if closing != self._closing or must_clients_leave:
+            self._closing = closing
+            self.sweep_schedule.wake_all()
         self._sweeper.start(self._sweep_sessions)
 
     def _sweep_sessions(self) -> Sweep:
         """End idle connections, and count bytes and connections."""
-        pool_names = self._counted | {listener.pool_name for listener in self.listeners.values()}
-        active = dict.fromkeys(pool_names, 0)
-        internal = Counter[str]()
-        for session in surviving(self.sessions):
-            active[session.pool_name] = active.get(session.pool_name, 0) + 1
-            internal[session.pool_name] += session.is_internal
+        yield from self.sweep_schedule.wake_due(self.clock())
+        counts = self.sweep_schedule.count_resting()
+        for session in surviving(self.sweep_schedule.awake):
+            counts[session.group] += 1
             try:
                 session.sweep(self.clock())
             except Exception:
@@ -155,6 +163,12 @@ class Forwarder:
                     raise
             yield
 
+        pool_names = self._counted | {listener.pool_name for listener in self.listeners.values()}
+        active = dict.fromkeys(pool_names, 0)
+        internal = Counter[str]()
+        for (name, is_internal), count in counts.items():
+            active[name] = active.get(name, 0) + count
+            internal[name] += count if is_internal else 0
         self.internal_connections = dict(internal)
         # Overwrite the gauge instead of adding to it: a worker that died may have left its count.
         if self._counters is not None:
@@ -217,6 +231,7 @@ class TcpListener:
 
         session = TcpSession(forwarder, pool, sock, source)
         forwarder.sessions.add(session)
+        forwarder.sweep_schedule.add(session)
 
         # A TCP connection has no request that could identify a health probe, so it can't wait in
         # the overflow area.
@@ -476,12 +491,20 @@ class TcpSession:
     def _on_connected(self, server: Server, sock: socket.socket) -> None:
         """Record a successful connect, and start to relay data."""
         self._task = None
-        self._relay = Relay(self._forwarder.loop, self._client, sock, self._on_closed)
+        self._relay = Relay(self._forwarder.loop, self._client, sock, self._on_closed, self._wake)
         self._forwarder.connected(self.pool_name, self._forwarder.clock() - self._started_at)
         if self._pool.recorder is not None:
             self._pool.recorder.answered(server, _STATUS_LINE, self._started_at)
 
     # Sweeping and closing
+
+    @property
+    def group(self) -> tuple[str, bool]:
+        """What the gauges count the session by."""
+        return self.pool_name, self.is_internal
+
+    def _wake(self) -> None:
+        self._forwarder.sweep_schedule.wake(self)
 
     def sweep(self, now: float) -> None:
         """Count the bytes; end the connection if it is idle, by `close_on_down`, or in a drain."""
@@ -511,6 +534,8 @@ class TcpSession:
                 BuiltinLimit.TUNNEL_TIMEOUT, client=self._source, pool=self.pool_name
             )
             relay.abort(Ending.TUNNEL_TIMEOUT)
+        elif not relay.needs_sweep:
+            self._forwarder.sweep_schedule.rest(self, self.group, self._deadline, now)
 
     def _count_bytes(self, relay: Relay) -> None:
         """Add the bytes that were relayed since the last call to the metrics."""
@@ -541,6 +566,7 @@ class TcpSession:
         if self not in forwarder.sessions:
             return
         forwarder.sessions.discard(self)
+        forwarder.sweep_schedule.remove(self)
         forwarder.clients.remove(self)
 
         relay = self._relay

@@ -79,7 +79,8 @@ class RelayDirection:
 
     def _on_readable(self) -> None:
         relay = self._relay
-        relay.active = True
+        if not relay.active:
+            relay.became_active()
         try:
             if self._pipe is not None:
                 self._splice(self._pipe)
@@ -170,7 +171,7 @@ class RelayDirection:
         self._watch = SocketWatch(self._loop, self._sink.fileno(), self._on_writable, writable=True)
 
     def _on_writable(self) -> None:
-        self._relay.active = True
+        self._relay.became_active()
         try:
             if self._pending:
                 self._pending = self._pending[self._send(self._pending) :]
@@ -216,12 +217,14 @@ class Relay:
         client: The connected, non-blocking socket of the client.
         server: The connected, non-blocking socket of the server.
         on_end: Called once with the cause of the end, after both sockets are closed.
+        on_active: Called whenever an event on a socket sets `active`.
     """
 
     __slots__ = (
         "_closed",
         "_ending",
         "_linger_ends",
+        "_on_active",
         "_on_end",
         "_undelivered",
         "active",
@@ -239,11 +242,13 @@ class Relay:
         client: socket.socket,
         server: socket.socket,
         on_end: Callable[[Ending], None],
+        on_active: Callable[[], None],
     ) -> None:
         self.loop = loop
         self.client = client
         self.server = server
         self._on_end = on_end
+        self._on_active = on_active
         self.active = True  # bytes were moved since the last sweep
         self._closed = False
         self._ending = Ending.CLIENT_CLOSED  # the first reset, or else the first EOF
@@ -252,6 +257,15 @@ class Relay:
         self._linger_ends = math.inf
         self.received = RelayDirection(self, client, server)
         self.sent = RelayDirection(self, server, client)
+
+    @property
+    def needs_sweep(self) -> bool:
+        """Whether a socket isn't being read, so that only `sweep` would notice its reset."""
+        return not (self.received.is_reading and self.sent.is_reading)
+
+    def became_active(self) -> None:
+        self.active = True
+        self._on_active()
 
     def half_ended(self) -> None:
         """Note that one direction has passed on all data of its source."""

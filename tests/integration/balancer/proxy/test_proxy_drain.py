@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import itertools
 import random
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from types import SimpleNamespace
 
 import aiohttp
@@ -15,6 +15,7 @@ from gslb.balancer.proxy import tunnel
 from gslb.balancer.proxy.tunnel import Tunnel
 from gslb.balancer.sessions.session import session_unit
 from gslb.http.socket_reader import SocketReader
+from gslb.http.sweeper import SweepSchedule
 from gslb.http.websocket import CLOSE
 from gslb.model import RegionStatus, State, Status, Sticky, World
 from tests.support.clocks.async_wait import until
@@ -194,6 +195,13 @@ async def test_a_websocket_that_ignores_its_close_frame_is_aborted(start, backen
     writer.close()
 
 
+@dataclass(eq=False)
+class TunnelOwner:
+    runtime: object
+    transport: object
+    deadline: float = 0.0
+
+
 class Pipe:
     """A transport that keeps what is written."""
 
@@ -225,10 +233,11 @@ def test_the_close_frame_is_between_two_frames_however_the_stream_is_cut(size):
     stream = b"".join(FRAMES)
     ends = {0, *itertools.accumulate(map(len, FRAMES))}
     runtime = SimpleNamespace(tunnel_deadline=1.0, sent=0, received=0, is_congested=False)
+    runtime.sweep_schedule = SweepSchedule()
     for told_at in range(0, len(stream) + size, size):
         client = Pipe()
         server = Pipe()
-        owner = SimpleNamespace(runtime=runtime, transport=client, deadline=0.0)
+        owner = TunnelOwner(runtime, client)
         tunnel = Tunnel(
             owner, SocketReader(client), SocketReader(server), b"", websocket=True, session_unit=0.0
         )
