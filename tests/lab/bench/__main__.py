@@ -19,7 +19,7 @@ from tests.lab.bench import dns_answers, floods, footprint, health_checks, publi
 from tests.lab.bench.cluster import GSLB
 from tests.lab.bench.comparison import Options, Row, say
 from tests.lab.bench.machine import LOAD_CORE, NotMeasuredError, Processes, interrupted
-from tests.lab.bench.proxy import instructions, latency, measure
+from tests.lab.bench.proxy import idle, instructions, latency, measure
 from tests.lab.bench.proxy.scenarios import SCENARIOS
 from tests.lab.bench.proxy.servers import PEERS
 from tests.support.hosts.private_network import enter_private_network
@@ -27,6 +27,7 @@ from tests.support.hosts.private_network import enter_private_network
 PROXY_GROUPS = {
     "cpu": measure.cpu_rows,
     "latency": latency.rows,
+    "idle": idle.rows,
     "memory": measure.memory_rows,
     "instructions": instructions.rows,
 }
@@ -57,11 +58,11 @@ def parse_arguments() -> argparse.Namespace:
     )
     asked = parser.parse_args()
     if asked.publish and (
-        asked.only not in (MAIN, ["latency"])
+        asked.only not in (MAIN, ["latency"], ["idle"])
         or asked.scenarios != SCENARIOS
         or asked.peers != PEERS
     ):
-        parser.error("--publish needs a whole run, or --only latency")
+        parser.error("--publish needs a whole run, or --only latency, or --only idle")
     return asked
 
 
@@ -100,7 +101,9 @@ def main() -> int:
     except NotMeasuredError as error:
         say(f"not measured: {error}")
         return 1
-    if asked.publish and asked.only != MAIN:
+    if asked.publish and asked.only == ["idle"]:
+        publish.write_idle(footprint.ROOT, results["idle"], publish.describe_machine([idle.PEER]))
+    elif asked.publish and asked.only != MAIN:
         publish.write_latency(
             footprint.ROOT, results["latency"], publish.describe_machine(["nginx"])
         )

@@ -61,6 +61,7 @@ def write(root: Path, results: Mapping[str, Sequence[Row]], machine: str) -> Non
         ),
     )
     write_latency(root, results["latency"], machine)
+    write_idle(root, results["idle"], machine)
 
 
 def write_latency(root: Path, rows: Sequence[Row], machine: str) -> None:
@@ -73,6 +74,17 @@ def write_latency(root: Path, rows: Sequence[Row], machine: str) -> None:
         ),
         _table("latency of a request", rows, PROXIES[:2]),
         start="<!-- latencies written by make bench -->",
+    )
+
+
+def write_idle(root: Path, rows: Sequence[Row], machine: str) -> None:
+    lines = [["share of a core", *(row.what for row in rows)], ["---"] + ["---:"] * len(rows)]
+    lines += [[name, *(row.figure(name) for row in rows)] for name in ("gslb", "HAProxy")]
+    _replace_results(
+        root / "docs/concepts/performance.md",
+        _wrap(f"Measured on {time.strftime('%Y-%m-%d')}, on {machine}."),
+        _markdown(lines),
+        start="<!-- idle costs written by make bench -->",
     )
 
 

@@ -160,12 +160,14 @@ def test_publishing_replaces_the_results_and_keeps_the_rest(tmp_path):
         "footprint": [memory] * 2,
         "dns": [row] * 3,
         "latency": [Row("a latency", "µs", figures, row.samples)],
+        "idle": [Row("a kind", "%", {"gslb": 0.3, "HAProxy": 0})],
     }
 
     publish.write(tmp_path, results, "a machine")
 
     text = (tmp_path / page).read_text()
     assert "| a latency | 90 µs (90 to 90) |" in text
+    assert "| gslb | 0.3 % |\n| HAProxy | 0.0 % |" in text
     assert "| full stack" not in text
     assert text.endswith((ROOT / page).read_text()[-500:])
     for output in (text, publish.summary(results)):

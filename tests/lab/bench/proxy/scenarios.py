@@ -24,7 +24,8 @@ class Scenario:
         frontdoor: gslb is an edge, and all proxies use TLS to their server.
         resource: What users ask for: `small`, `large` or `upload`.
         in_flight: The number of users that wait for a response at a time.
-        connections_max: The limit of nginx, which allocates memory for it in advance.
+        connections_max: The limit of HAProxy, and of nginx, which allocates memory for it in advance.
+        keeps_idle: gslb and HAProxy keep silent connections for an hour, and also listen for TCP.
     """
 
     title: str
@@ -35,6 +36,7 @@ class Scenario:
     users: int = 200
     in_flight: int = 32
     connections_max: int = 2000
+    keeps_idle: bool = False
 
 
 SCENARIOS = {

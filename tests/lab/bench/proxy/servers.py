@@ -76,6 +76,7 @@ class Proxy:
     port: int
     access_log: Path
     has_rate_limit: bool = True
+    tcp_port: int = 0  # see `Scenario.keeps_idle`
 
 
 def start_site(processes: Processes, scenario: Scenario, address: str) -> Site:
@@ -158,7 +159,7 @@ def _start_nginx(site: Site, name: str, http: str, core: int) -> int:
 
 def gslb(site: Site, name: str, *command: str | Path) -> Proxy:
     """A region node, or an edge that forwards. It has no Redis."""
-    port = free_port()
+    port, tcp_port = free_port(), free_port()
     folder = site.processes.folder / name
     log = folder / "access.log"
     tls = {"certificates": [{"certificate": str(site.certificate), "key": str(site.key)}]}
@@ -180,7 +181,7 @@ def gslb(site: Site, name: str, *command: str | Path) -> Proxy:
         node = "region", "--name", "eu"
         region["addresses"] = [site.address]
         region["url"] = f"https://{site.address}:{port}"
-        region["balancer"] = _gslb_balancer(site, listener, log)
+        region["balancer"] = _gslb_balancer(site, listener, log, tcp_port)
     cluster = {
         "cluster": "bench",
         "state": {"redis": [], "directory": str(folder / "state")},
@@ -193,15 +194,25 @@ def gslb(site: Site, name: str, *command: str | Path) -> Proxy:
     site.write(f"{name}/cookie.key", secrets.token_hex(32))
     site.write(f"{name}/gslb.yaml", json.dumps(cluster, indent=1))  # JSON is YAML 1.2
     site.write(f"{name}/eu.yaml", json.dumps(region, indent=1))
-    return Proxy(name, site.start(name, *command, *node, "--config", folder), port, log)
+    pid = site.start(name, *command, *node, "--config", folder)
+    return Proxy(name, pid, port, log, tcp_port=tcp_port)
 
 
-def _gslb_balancer(site: Site, listener: dict[str, Any], log: Path) -> dict[str, Any]:
+def _gslb_balancer(
+    site: Site, listener: dict[str, Any], log: Path, tcp_port: int
+) -> dict[str, Any]:
     web = {
         "health": {"type": "http", "path": "/", "host": HOST},
         "servers": [{"host": site.address, "port": port} for port in site.servers],
     }
     balancer = {"workers": 1, "listen": [listener], "admin": f"127.0.0.1:{free_port()}"}
+    if site.scenario.keeps_idle:
+        return balancer | {
+            "listen": [listener, {"address": f"{site.address}:{tcp_port}", "tcp": "raw"}],
+            "pools": {"web": web, "raw": {"servers": web["servers"]}},
+            "routes": [{"match": {}, "pool": "web"}],
+            "timeouts": {"idle": "1h", "keepalive": "1h"},
+        }
     if not site.scenario.full_stack:
         return balancer | {"pools": {"web": web}}
 
@@ -271,7 +282,8 @@ def nginx(site: Site) -> Proxy:
 
 def haproxy(site: Site) -> Proxy:
     """HAProxy has every feature. It can't buffer its log, which goes to standard output."""
-    port = free_port()
+    port, tcp_port = free_port(), free_port()
+    timeout = "1h" if site.scenario.keeps_idle else "60s"
     frontend = []
     backend = []
     if site.scenario.full_stack:
@@ -294,12 +306,12 @@ def haproxy(site: Site) -> Proxy:
     text = f"""
         global
             nbthread 1
-            maxconn 2000
+            maxconn {site.scenario.connections_max}
         defaults
             mode http
             timeout connect 5s
-            timeout client 60s
-            timeout server 60s
+            timeout client {timeout}
+            timeout server {timeout}
             http-reuse always
         frontend site
             bind {site.address}:{port} ssl crt {site.certificate} alpn h2,http/1.1
@@ -315,8 +327,14 @@ def haproxy(site: Site) -> Proxy:
         backend web
             option httpchk GET /
             {backend_lines}\n"""
+    if site.scenario.keeps_idle:
+        text += f"""
+        listen raw
+            mode tcp
+            bind {site.address}:{tcp_port}
+            server raw {site.address}:{site.servers[0]} check\n"""
     pid = site.start("HAProxy", "haproxy", "-db", "-f", site.write("haproxy.cfg", text))
-    return Proxy("HAProxy", pid, port, site.processes.folder / "HAProxy.log")
+    return Proxy("HAProxy", pid, port, site.processes.folder / "HAProxy.log", tcp_port=tcp_port)
 
 
 def caddy(site: Site) -> Proxy:
