@@ -173,6 +173,13 @@ class FailedRequests(Message):
 
 
 @dataclass(frozen=True, slots=True)
+class PoolUnreachable(Message):
+    """A worker has just lost the last usable server of this pool."""
+
+    pool: str
+
+
+@dataclass(frozen=True, slots=True)
 class LimitUsage(Message):
     """The requests that a worker has admitted under shared rate limits."""
 

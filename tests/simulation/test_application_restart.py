@@ -22,6 +22,8 @@ from tests.simulation.processes import clock
 from tests.simulation.programs import HTTP_PORT, Server
 
 APP = "dublin-web-1"
+OTHER_APP = "dublin-web-2"
+CHECKED_NOW = "those that are down are checked now"
 RESTART_S = RESTART_TIMEOUT_S - 0.5
 
 
@@ -199,6 +201,57 @@ def test_one_of_two_servers_goes_down_without_delay(new_cluster):
     cluster.kill(APP)
     cluster.until(lambda: cluster.logged("dublin", f"{APP} is down"), SERVER_DOWN_S)
     assert not cluster.logged("dublin", "restarting")
+
+
+def with_a_server_down(new_cluster):
+    """Starts two servers, and stops APP until a regular check has just marked it down."""
+    health = {"type": "http", "path": "/health", "interval": "10s", "rise": 1}
+    cluster = running(new_cluster, {"health": health}, servers=2)
+    cluster.kill(APP)
+    cluster.until(lambda: cluster.logged("dublin", f"{APP} is down"), 20)
+    return cluster
+
+
+def checks_of(cluster, name):
+    return sum(" /health " in head for head in cluster.servers[name].requests)
+
+
+def test_a_rolling_restart_does_not_wait_for_the_next_check(new_cluster):
+    cluster = with_a_server_down(new_cluster)
+    cluster.start(APP)
+    cluster.kill(OTHER_APP)
+    cluster.wait(0.1)
+    started_s = clock.elapsed_s
+    assert request(cluster, "dublin", "POST").body == APP.encode()
+    assert clock.elapsed_s - started_s < 1
+    assert len(cluster.logged("dublin", CHECKED_NOW)) == 1
+
+
+@pytest.mark.rule(7)
+def test_a_failure_causes_one_more_check_and_no_request_to_a_server_that_fails_it(new_cluster):
+    cluster = with_a_server_down(new_cluster)
+    cluster.start(APP)
+    cluster.servers[APP].statuses["/health"] = 503
+    before = checks_of(cluster, APP)
+
+    # The worker loses the other server twice, and no check of that server passes in between.
+    for _ in range(2):
+        cluster.kill(OTHER_APP)
+        cluster.wait(0.1)
+        connections = send(cluster, 5)
+        cluster.wait(1)
+        cluster.start(OTHER_APP)
+        cluster.servers[OTHER_APP].statuses["/health"] = 503
+        assert all(each.read_until(OTHER_APP.encode()) for each in connections)
+    assert checks_of(cluster, APP) == before + 1
+
+
+def test_failed_requests_cause_no_check_while_a_server_is_reachable(new_cluster):
+    cluster = with_a_server_down(new_cluster)
+    cluster.servers[OTHER_APP].statuses["/page"] = 500
+    send(cluster, 5)
+    cluster.wait(3)
+    assert not cluster.logged("dublin", CHECKED_NOW)
 
 
 def test_an_application_in_a_crash_loop_fails_over(new_cluster):

@@ -167,6 +167,7 @@ class Proxy:
         self.sticky = StickySessions(runtime, self.sessions, self.lookups, self.used_sessions)
         self.meter = RequestMeter(clock, self.sticky.session_of, len(others) + 1)
         self._send_request_samples = control.send_request_samples
+        self._send_unreachable = control.send_unreachable
         self._send_drill_samples = control.send_drill_samples
         self._metered_at = clock()
         self.spillover = SpilloverForwarder(runtime, self.meter, self.sticky, self.failover)
@@ -382,6 +383,7 @@ class Proxy:
             PoolState(pool, status.servers),
             counters,
             InflightCounters(self._cells, self._others),
+            self._send_unreachable,
         )
         proxy_pool.update(pool, status, connections, counters, plan)
         return proxy_pool

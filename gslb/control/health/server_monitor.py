@@ -84,7 +84,7 @@ from gslb.model.problems import Problem
 from gslb.model.server_address import network_host, unix_path
 from gslb.model.units import host_port
 from gslb.runtime.component import Component, NodeSnapshot
-from gslb.runtime.messages import RequestSamples
+from gslb.runtime.messages import PoolUnreachable, RequestSamples
 from gslb.runtime.publisher import Publisher
 
 LOGGED_MAX = 50  # state changes that are logged at a time; one line counts the rest
@@ -204,6 +204,7 @@ class WatchedPool:
     has_spillover: bool = True
     long_check: asyncio.Task[None] | None = None  # see LONG_CHECK_S
     long_check_passed_at: float = -math.inf
+    may_check_down_servers: bool = False  # see `_check_down_servers`
 
 
 class ServerMonitor(Component):
@@ -252,6 +253,7 @@ class ServerMonitor(Component):
         self.serving_most_clients: Collection[str] = ()
         self.with_hanging_pages: Collection[str] = ()
         publisher.on(RequestSamples, self._record_requests)
+        publisher.on(PoolUnreachable, self._check_down_servers)
 
     def restore(self, saved: SavedServers, *, is_recent: bool) -> None:
         """Continue with the `saved_state` of the last run. Call this before `configure`.
@@ -448,6 +450,24 @@ class ServerMonitor(Component):
                 text = f"server {key} is overloaded, and gets no new requests"
                 emit(log, "overload", key, "began", text, reason=OVERLOAD_REASON)
 
+    def _check_down_servers(self, _slot: int, message: PoolUnreachable) -> None:
+        """Check the down servers of a pool now, because its last server in use has failed.
+
+        In a rolling restart, one of them has just come back. All workers report the same failure,
+        so this happens only once until a server in use passes a check again (rule 7).
+        """
+        pool = self._pools.get(message.pool)
+        if pool is None or not pool.may_check_down_servers:
+            return
+        pool.may_check_down_servers = False
+        keys = self._watched.keys() & {str(ServerKey(message.pool, one)) for one in pool.weighted}
+        if down := {key for key in keys if self._watched[key].state is State.DOWN}:
+            log.info(
+                "pool %s: no server in use is reachable, so those that are down are checked now",
+                message.pool,
+            )
+            self.probes.hurry(down)
+
     def _is_forced_up(self, key: str) -> bool:
         return key in self._overrides and self._overrides[key][0] is State.UP
 
@@ -473,6 +493,7 @@ class ServerMonitor(Component):
         is_in_use = server in pool.weighted and key not in self._publisher.status.servers
         is_stable = not self._watched[key].tracker.changing
         pool.history.record_pass(server, began, is_in_use=is_in_use, is_stable=is_stable)
+        pool.may_check_down_servers |= is_in_use
 
     def _record_failure(self, key: str, probe: ProbeResult, now: float) -> FailureEvidence:
         watched = self._watched[key]

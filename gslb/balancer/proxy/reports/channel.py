@@ -27,6 +27,7 @@ class ControlChannel:
         send_outcomes: Reports the results of requests, for circuit breakers.
         send_request_samples: Reports what clients have got, and in how many seconds.
         send_failures: Reports failed requests by server, path and client.
+        send_unreachable: Reports that no usable server of this pool accepts connections any more.
         send_usage: Reports the requests that shared rate limits have admitted.
         send_sessions: Reports the new and changed sessions of a pool.
         look_up_sessions: Requests the sessions of a pool with these keys.
@@ -38,6 +39,7 @@ class ControlChannel:
     send_outcomes: Callable[[tuple[Outcome, ...]], bool] = _unreachable
     send_request_samples: Callable[[tuple[RequestSample, ...], float], bool] = _unreachable
     send_failures: Callable[[FailureCounts], bool] = _unreachable
+    send_unreachable: Callable[[str], bool] = _unreachable
     send_usage: Callable[[tuple[Usage, ...]], bool] = _unreachable
     send_sessions: Callable[[str, tuple[tuple[bytes, str], ...]], bool] = _unreachable
     look_up_sessions: Callable[[str, tuple[bytes, ...]], bool] = _unreachable

@@ -104,6 +104,7 @@ class ProxyPool:
         "_primary_timer",
         "_published_servers",
         "_queue",
+        "_send_unreachable",
         "_slots_per_server",
         "active",
         "budget",
@@ -142,11 +143,17 @@ class ProxyPool:
     )
 
     def __init__(
-        self, runtime: Runtime, state: PoolState, counters: Counters, inflight: InflightCounters
+        self,
+        runtime: Runtime,
+        state: PoolState,
+        counters: Counters,
+        inflight: InflightCounters,
+        send_unreachable: Callable[[str], bool],
     ) -> None:
         self.runtime = runtime
         self.state = state
         self.inflight = inflight
+        self._send_unreachable = send_unreachable
         self.name = state.pool.name
         # Bind the method in advance to save an attribute lookup on the hot path.
         self.started = state.started
@@ -351,7 +358,10 @@ class ProxyPool:
 
     def time_outage(self) -> None:
         """Update `outage`. This runs with each sweep and Status, and when a request fails unsent."""
-        self.outage.observe(self.runtime.clock(), is_missing=self.state.is_unreachable)
+        is_unreachable = self.state.is_unreachable
+        if is_unreachable and self.outage.lost_at is None:
+            self._send_unreachable(self.name)
+        self.outage.observe(self.runtime.clock(), is_missing=is_unreachable)
 
     @property
     def awaits_restart(self) -> bool:
