@@ -102,6 +102,14 @@ class BuiltinLimit(Enum):
         "balancer.pools.NAME.stream_slots",
         "",
     )
+    BLOCKING_DOWNLOADS = (
+        (
+            "the checks of a server time out while it sends downloads to a client that has used up "
+            "its share of the disk: these are closed"
+        ),
+        "balancer.buffers.disk",
+        "",
+    )
     SERVER_BACKLOG = (
         (
             "the listen backlog of a server's Unix socket is full, so connections wait: raise it in "

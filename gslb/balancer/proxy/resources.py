@@ -108,6 +108,7 @@ class ResourceGuard:
                 waiting.append(Evictable(connection, client, stalls_at))
         for pool, candidates in _by_limited_pool(waiting).items():
             self._free_slots(pool, candidates, now)
+        self._free_servers(waiting)
         for of_client in uploaders.values():
             self._overflow_largest(of_client)
         self._free_disk(waiting, now)
@@ -142,6 +143,22 @@ class ResourceGuard:
                 by_client[candidate.client].append(candidate)
         share = max(1, pool.streams.size // self._workers)
         return [newer for own in by_client.values() for newer in own[share:]]
+
+    def _free_servers(self, waiting: list[Evictable[ClientSide]]) -> None:
+        """Evict the downloads that hold a server whose checks time out, if their client lacks disk.
+
+        A client could otherwise use up its share, and then occupy all workers of the server by
+        reading slowly. Without `max_connections`, only the checks show that workers are scarce.
+        """
+        for candidate in waiting:
+            request = candidate.work.request
+            pool, server, backlog = request.pool, request.server, request.writer.backlog
+            if pool is None or server is None or server.id not in pool.timing_out:
+                continue
+            needs_worker = pool.state.pool.stream_slots != "none"
+            if needs_worker and backlog is not None and backlog.is_at_share:
+                limit = BuiltinLimit.BLOCKING_DOWNLOADS
+                self._evict(candidate.work, limit, pool=pool.name, server=server.id)
 
     def _overflow_largest(self, connections: list[ClientSide]) -> None:
         """Stream the largest upload of a client that lacks disk space, unless it streams one already.

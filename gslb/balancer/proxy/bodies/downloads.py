@@ -64,6 +64,10 @@ class Download:
         return self._spool.is_at_limit
 
     @property
+    def is_at_share(self) -> bool:
+        return self._spool.is_at_share
+
+    @property
     def is_sent(self) -> bool:
         """Whether the client's connection has got all that has arrived so far."""
         return not self._spool.unread_bytes

@@ -315,6 +315,47 @@ async def test_a_client_without_disk_space_does_not_keep_a_pool_full(start, back
     await all_is_returned(running)
 
 
+async def stuck_download(start, backend, connect, buffers: Buffers, **options):
+    """Starts a download that can't be buffered, and whose client reads nothing yet."""
+    pool = replace(pool_of([await backend(reply=STATUS + framed())]), **options)
+    running = await start(plan_of(pool, buffers=buffers))
+    reader, _ = await connect(running, GET)
+    await until(lambda: reached(running) and is_server_paused(running.proxy))
+    return running, reader
+
+
+async def test_a_client_without_disk_space_does_not_keep_a_server_from_its_checks(
+    start, backend, connect, caplog
+):
+    running, _ = await stuck_download(start, backend, connect, Buffers(disk_bytes=MIB))
+    running.proxy.swap(World(running.plan, Status(timing_out={"web/web-1": True})))
+    await until(lambda: running.proxy.active == 0)
+    assert "blocking_downloads" in reached(running)
+    assert BuiltinLimit.BLOCKING_DOWNLOADS.effect in caplog.text
+    assert running.proxy.pools["web"].state.active("web-1") == 0
+    await all_is_returned(running)
+
+
+@pytest.mark.rule(14)
+@pytest.mark.parametrize(
+    ("timing_out", "buffers", "options"),
+    [
+        pytest.param("web/web-2", Buffers(disk_bytes=MIB), {}, id="its server passes"),
+        pytest.param("web/web-1", Buffers(file_bytes=MIB), {}, id="only the file is too large"),
+        pytest.param("web/web-1", Buffers(disk_bytes=MIB), {"stream_slots": "none"}, id="off"),
+    ],
+)
+async def test_other_downloads_at_a_limit_continue(
+    timing_out, buffers, options, start, backend, connect
+):
+    running, reader = await stuck_download(start, backend, connect, buffers, **options)
+    proxy = running.proxy
+    proxy.swap(World(running.plan, Status(timing_out={timing_out: True})))
+    proxy.guard.sweep(proxy.connections, proxy.runtime.now + 2 * resources.CHECK_INTERVAL_S)
+    assert is_intact((await one_response(reader))[2])
+    assert "blocking_downloads" not in reached(running)
+
+
 async def test_an_early_response_is_buffered_once_its_request_is_complete(start, backend, connect):
     async def answers_early(backend, reader, writer):
         await read_head(reader)
