@@ -354,8 +354,8 @@ class Connections:
         Le(IDLE_MAX),
         NullIs(IDLE_MAX),
         doc(
-            "the maximum number of idle connections; default: all are kept for `idle_timeout`, "
-            "while file descriptors are free"
+            "how many idle connections are kept for `idle_timeout`; default: one, and the others "
+            "for up to 0.5 s; with HTTP/2, all"
         ),
     ] = IDLE_MAX
     idle_timeout_s: Annotated[

@@ -233,7 +233,8 @@ class Status:
         spillover_key: That of the Plan, for the steering engine.
         paused: The services whose new requests wait at this region node, because of `gslb pause`.
         timing_out: The servers that have requests, and whose last check has timed out. Workers
-            report whether their clients give up. It has the form of `fail_open`.
+            report whether their clients give up, and close idle connections and downloads that may
+            block them. It has the form of `fail_open`.
         overloaded: The servers that count as full (health/passive/load_shedding.py), in the same form.
         keep_open: The servers that are down, but exempt from `close_on_down`, in the same form.
         drill: The step of a live drill of any region; always None at an edge.

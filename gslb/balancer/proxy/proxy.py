@@ -637,6 +637,9 @@ class Proxy:
 
     def _sweep_server_connections(self) -> Sweep:
         """Close expired idle connections, or all idle ones if clients need their descriptors."""
+        for pool in self.pools.values():
+            yield from pool.close_idle_if_timing_out()
+
         open_count = 0
         # A new Plan replaces this dict, and doesn't change it.
         for connections in self._server_connections.values():

@@ -792,8 +792,7 @@ def has_safe_idle(connections: ServerConnections, now: float) -> bool:
     """
     while connections.idle:
         upstream = connections.idle[-1]
-        idle_since = upstream.idle_until - upstream.idle_timeout_s
-        is_too_old = now - idle_since > SAFE_IDLE_S and upstream.may_close_early
+        is_too_old = now - upstream.idle_since > SAFE_IDLE_S and upstream.may_close_early
         if is_too_old or now <= connections.unsafe_until:
             upstream.abort()
             return False

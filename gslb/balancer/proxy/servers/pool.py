@@ -436,6 +436,20 @@ class ProxyPool:
             own_cookie.forwards = stickiness.forwards
             own_cookie.update(pool.name, pool.servers, plan.old_session_secrets)
 
+    def close_idle_if_timing_out(self) -> Sweep:
+        """Close even the last idle connection to each server whose checks time out.
+
+        Each worker keeps one (see SURPLUS_IDLE_S), and many workers together can fill a small server.
+        """
+        for server_id in self.timing_out:
+            connections = self.connections.get(server_id)
+            if connections is not None and connections.closes_surplus:
+                if connections.idle and not is_repeat("close_idle", self.name, server_id):
+                    text = "server %s/%s: closing its idle connections, because its checks time out"
+                    log.info(text, self.name, server_id)
+                connections.close_idle()
+            yield
+
     # Streams: see streams.py
 
     @property

@@ -49,6 +49,7 @@ from gslb.http.response_head import (
 from gslb.http.scheduler import LARGE_READ_BYTES, get_scheduler
 from gslb.http.socket_reader import LONG_READ_BYTES, SocketReader
 from gslb.model import Connections, ServerTls
+from gslb.model.balancing import IDLE_MAX
 from gslb.model.server_address import network_host
 
 INTERIM_RESPONSES_MAX = 16
@@ -64,6 +65,13 @@ HANDSHAKES_KEPT = 32
 UNSAFE_S = 10.0
 
 IDLE_TIMEOUT_S = 60.0  # the default of `connections.idle_timeout`
+
+# A server may have few connections, such as waitress's 100, or a process for each, as Apache has.
+# After a peak, our idle ones would keep it from accepting those on which requests still wait. These
+# may belong to another worker or node, and look like slow requests, so we can't wait for a sign of
+# it. Instead, all idle connections but the most recent one are closed after this time. A steady load
+# needs its connections sooner. Their times are those of the sweeps, so this means the second sweep.
+SURPLUS_IDLE_S = 0.4
 
 # An idle connection is closed this long before the timeout that its server has announced. The margin
 # covers a round trip of 400 ms, and the 250 ms until the next sweep.
@@ -245,6 +253,8 @@ class ServerConnections:
         parent: If a request has chosen that name, the connections of the configured one (sni.py).
         idle: The idle connections in order of use. The most recent one is reused first, which
             lets surplus connections time out.
+        may_be_synchronous: Whether a connection may occupy a worker of the server.
+        closes_surplus: Whether SURPLUS_IDLE_S applies. Setting `connections.idle` turns it off.
         private: The idle connections that belong to one client each, in order of use.
         shared: The HTTP/2 connections that take new requests. `http2/connection.py` manages them.
         open: The number of connections: idle, busy and connecting.
@@ -265,6 +275,7 @@ class ServerConnections:
         "_wakeups",
         "addresses",
         "alternative",
+        "closes_surplus",
         "handshakes",
         "host",
         "host_field",
@@ -274,6 +285,7 @@ class ServerConnections:
         "idle_max",
         "last_contexts",
         "may_be_gone",
+        "may_be_synchronous",
         "open",
         "parent",
         "port",
@@ -319,6 +331,8 @@ class ServerConnections:
         self.protocol = protocol
         self.http2 = protocol is not UpstreamProtocol.HTTP1
         self.idle_max = 0 if proxy_protocol else rule.idle
+        self.may_be_synchronous = not (self.http2 or rule.between_sites)
+        self.closes_surplus = self.may_be_synchronous and rule.idle == IDLE_MAX
 
         # The state of the pool: its connections, and the requests that are waiting for one.
         self.idle: list[Upstream] = []
@@ -431,13 +445,14 @@ class ServerConnections:
         """Close the connections that have been idle for too long, and return how many are open.
 
         One that has never carried a request is closed, too, if the server may be synchronous. Such a
-        server, like gunicorn, has a worker waiting for that request, which serves nobody else.
+        server, like gunicorn, has a worker waiting for that request, which serves nobody else. For
+        those that a peak has left, see SURPLUS_IDLE_S.
         """
-        may_be_synchronous = not (self.http2 or self.rule.between_sites)
-
         # Check all of them, because their timeouts may differ.
         for upstream in tuple(self.idle):
-            is_due = upstream.idle_until < now or (upstream.fresh and may_be_synchronous)
+            is_due = upstream.idle_until < now or (upstream.fresh and self.may_be_synchronous)
+            if self.closes_surplus and now - upstream.idle_since > SURPLUS_IDLE_S:
+                is_due |= upstream not in self.idle[-1:]
             # A request may have taken it since the sweep began.
             if is_due and upstream in self.idle:
                 upstream.abort()
@@ -531,6 +546,11 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.idle_until = 0.0
         self.keep_until = math.inf
         self._intercepted: _InterceptedResponse  # only in the phase INTERCEPTED
+
+    @property
+    def idle_since(self) -> float:
+        """When an idle connection became idle. It is derived, to save time on the hot path."""
+        return self.idle_until - self.idle_timeout_s
 
     # The connection
 

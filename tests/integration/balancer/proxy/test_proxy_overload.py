@@ -527,7 +527,7 @@ async def test_a_client_that_stops_sending_while_its_request_waits_gets_the_resp
 
 
 async def test_a_burst_to_a_tls_server_is_served(start, backend, context):
-    """Each request needs a connection of its own, and all are kept for the next burst."""
+    """Each request needs a connection of its own, and `idle` keeps all for the next burst."""
     count = 300
     all_there = asyncio.Event()
 
@@ -539,9 +539,8 @@ async def test_a_burst_to_a_tls_server_is_served(start, backend, context):
         writer.write(OK)
         await reader.read()
 
-    running = await start(
-        plan_of(replace(pool_of([await backend(waits_for_all, tls=context)]), tls=UNVERIFIED))
-    )
+    pool = pool_of([await backend(waits_for_all, tls=context)])
+    running = await start(plan_of(replace(pool, tls=UNVERIFIED, connections=Connections(count))))
     replies = await asyncio.gather(*(talk(running.port, GET) for _ in range(count)))
     assert {parsed(reply).status for reply in replies} == {200}
     assert len(running.proxy.pools["web"].connections["web-1"].idle) == count

@@ -11,7 +11,7 @@ import pytest
 
 from gslb.balancer.proxy.proxy import SWEEP_INTERVAL_S
 from gslb.common.distance import ROUND_TRIP_MAX_S
-from gslb.model import Connections
+from gslb.model import Connections, Status, World
 from tests.support.clocks.async_wait import until
 from tests.support.http.http2_server import serving
 from tests.support.proxy.proxy_harness import OK, one_response, plan_of, pool_of, read_head
@@ -141,7 +141,7 @@ async def fill_idle(running, server, count: int) -> None:
 
 async def test_a_streamed_put_replaces_one_old_connection_and_leaves_the_others(start, backend):
     server = await backend()
-    running = await start(plan_of(replace(pool_of([server]), buffer=False)))
+    running = await start(plan_of(replace(pool_with([server], idle=3), buffer=False)))
     connections = running.proxy.pools["web"].connections["web-1"]
     await fill_idle(running, server, 3)
     sweep_at(running.proxy, running.proxy.runtime.now + 2)
@@ -157,7 +157,7 @@ async def test_a_streamed_put_replaces_one_old_connection_and_leaves_the_others(
 
 async def test_an_announced_timeout_applies_only_to_its_connection(start, backend):
     server = await backend()
-    running = await start(plan_of(pool_with([server])))
+    running = await start(plan_of(pool_with([server], idle=2)))
     connections = running.proxy.pools["web"].connections["web-1"]
     await fill_idle(running, server, 2)
     other = connections.idle[0]
@@ -201,6 +201,31 @@ async def test_an_unused_connection_is_kept_if_it_blocks_no_worker(start, backen
     assert len(connections.idle) == kept
 
 
+async def test_the_surplus_connections_to_a_region_are_kept(start, backend):
+    """It has room for them, and a new one takes several long round trips."""
+    server = await backend()
+    running = await start(plan_of(pool_with([server], between_sites=True)))
+    sweep_at(running.proxy, running.proxy.runtime.now)
+    await fill_idle(running, server, 3)
+    sweep_at(running.proxy, running.proxy.runtime.now + 30)
+    assert len(running.proxy.pools["web"].connections["web-1"].idle) == 3
+
+
+@pytest.mark.parametrize(
+    ("options", "timing_out", "kept"),
+    [({}, "web/web-1", 0), ({}, "web/web-2", 1), ({"idle": 1}, "web/web-1", 1)],
+)
+async def test_the_last_idle_connection_is_closed_while_checks_time_out(
+    start, backend, options, timing_out, kept
+):
+    running = await start(plan_of(pool_with([await backend()], **options)))
+    sweep_at(running.proxy, running.proxy.runtime.now)
+    assert await status_of(running, GET) == 200
+    running.proxy.swap(World(running.plan, Status(timing_out={timing_out: True})))
+    sweep_at(running.proxy, running.proxy.runtime.now + SWEEP_INTERVAL_S)
+    assert len(running.proxy.pools["web"].connections["web-1"].idle) == kept
+
+
 async def test_pools_with_the_same_settings_share_connections(start, backend):
     server = await backend()
     same = [pool_with([server], idle=9), replace(pool_with([server], idle=9), name="other")]
@@ -215,7 +240,8 @@ async def test_pools_with_the_same_settings_share_connections(start, backend):
 async def test_without_a_free_descriptor_idle_connections_make_room(start, backend):
     first = await backend()
     second = await backend()
-    running = await start(plan_of(pool_of([first], "first"), pool_of([second, second])))
+    keeps_all = replace(pool_of([first], "first"), connections=Connections(idle=8))
+    running = await start(plan_of(keeps_all, pool_of([second, second])))
     clients = [await asyncio.open_connection("127.0.0.1", running.port) for _ in range(8)]
     for _, writer in clients:
         writer.write(GET.replace(b"/ ", b"/first/ ", 1))
