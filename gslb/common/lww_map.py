@@ -85,7 +85,7 @@ class LwwMap(Generic[T]):
         capacity: The maximum number of active entries.
         read: Converts a row from another node to an entry, or to None if it is invalid.
         times: The fields of an entry that hold a time on the clock of the node that stores it, or
-            0.
+            0. An entry need not have all of them.
         group_of: Returns the group of an entry. In a full map, no group displaces a smaller one.
         tombstones_max: The maximum number of tombstones; default: TOMBSTONES_PER_ENTRY for each entry.
     """
@@ -214,7 +214,7 @@ class LwwMap(Generic[T]):
 
     def _to_local_clock(self, entry: T, ahead_ms: int) -> T:
         """Convert an entry's times from a clock that is ``ahead_ms`` ahead of ours."""
-        times = {name: at_ms for name in self._time_fields if (at_ms := getattr(entry, name))}
+        times = {name: at_ms for name in self._time_fields if (at_ms := getattr(entry, name, 0))}
         converted = {
             name: min(max(1, at_ms - ahead_ms), TIME_MAX_MS) for name, at_ms in times.items()
         }

@@ -1,4 +1,4 @@
-"""Overrides, which take precedence over health: drain, force up, force down, weight and pause.
+"""The kinds of overrides, and the map in which nodes share them.
 
 An override has a target, an author, a reason and an optional expiry. The target is `region`,
 `region/pool`, `region/pool/server` or `service@region`, and each part may contain `*` and `?`. It
@@ -15,9 +15,11 @@ example:
     12:20   remove the second one   draining    draining
     13:00   the drain expires       by health   by health
 
-A *hold* is a drain that an edge sets itself, so that a failed region with `failback: manual` gets
-no clients until an operator allows it. A *safety rule* refuses an override that would leave too few
-regions, unless the operator *breaks glass* with `--break-glass`.
+Each kind is a class of its own. To add one, add it to `Override`, and to `StateOverride` if it sets a
+state. mypy then names each `match` that must handle it.
+
+A *safety rule* refuses an override that would leave too few regions, unless the operator *breaks
+glass* with `--break-glass`.
 """
 
 from __future__ import annotations
@@ -27,10 +29,10 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
-from typing import Annotated
+from typing import Annotated, Generic, Literal, TypeVar, assert_never
 
-from annotated_types import Ge, Le, MaxLen, Predicate
-from pydantic import AfterValidator, Strict, StringConstraints
+from annotated_types import Ge, Le, MaxLen
+from pydantic import AfterValidator, Discriminator, Strict, StringConstraints
 
 from gslb.common.lww_map import LwwMap, Stamp
 from gslb.common.patterns import wildcard_matcher
@@ -49,37 +51,23 @@ OVERRIDES_MAX = 100
 TEXT_MAX = 300
 TARGET_MAX = 800
 
-# This is the author of the overrides that gslb sets itself, because of `failback`.
+# The author that is shown for the overrides that gslb sets itself. An operator may have this name, too.
 FAILBACK = "failback"
 
-# These actions set the state of their target.
-STATES = {"drain": State.DRAINING, "up": State.UP, "down": State.DOWN}
-
-# Those of them that apply to a single node. See health/regions/serving.py.
-NODE_ACTIONS = frozenset({"drain", "up"})
-
-# An action that sets a weight has this prefix, followed by a percentage or "auto".
+# In the API, the actions of a `Weight` and a `DrillForward` have these prefixes and a percentage.
 WEIGHT = "weight:"
+FORWARD = "forward:"
 PERCENT_MAX = 1000
 
-# With this prefix and a percentage, a region forwards so many of its clients for a drill. It takes
-# the place of the region's state, so that a drain or an undrain ends it.
-FORWARD = "forward:"
-_FORWARDED_PERCENT = {f"{FORWARD}{percent}": percent for percent in range(101)}
-
-# The actions of `gslb pause`, whose target is `service@*`. See control/overrides/pauses/.
-PAUSE = "pause"
-PAUSE_REMOVED = "pause:auto"
 PAUSE_MAX_S = 30
 PauseId = Annotated[str, StringConstraints(strict=True, max_length=16, pattern=r"^[0-9a-f]{16}$")]
 
 # Identifies an override that a command keeps renewing. See control/overrides/leases.py.
 LeaseId = PauseId
 
-# The sessions of a draining region leave in this many groups. See `Override.session_share`.
+# The sessions of a draining region leave in this many groups. See `session_share`.
 SESSION_STEPS = 20
 
-_WEIGHT_PATTERN = re.compile(r"weight:(\d{1,4}(?:\.\d{1,2})?)")
 _PART = r"[A-Za-z0-9_.*?:\[\]-]{1,253}"
 _TARGET_PATTERN = re.compile(rf"{_PART}(?:/{_PART}){{0,2}}|{_PART}@{_PART}")
 
@@ -131,18 +119,6 @@ def weight_action(percent: float | None) -> str:
     return f"{WEIGHT}{percent:.2f}".rstrip("0").rstrip(".")
 
 
-def _weight_of(action: str) -> float | None:
-    match = _WEIGHT_PATTERN.fullmatch(action)
-    if match is None or float(match[1]) > PERCENT_MAX:
-        return None
-    return float(match[1]) / 100
-
-
-def _is_action(action: str) -> bool:
-    fixed = {*STATES, "auto", f"{WEIGHT}auto", PAUSE, PAUSE_REMOVED}
-    return action in fixed or action in _FORWARDED_PERCENT or _weight_of(action) is not None
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActiveOverride:
     """An override that is in effect."""
@@ -173,107 +149,46 @@ class ActiveOverride:
     broke_glass: Annotated[bool, doc("whether it violated a safety rule when it was set")] = False
 
 
-@dataclass(frozen=True, slots=True)
-class Override:
-    """One override. A target can have one for its state and one for its weight at the same time.
+# The kinds
 
-    The annotations validate the overrides from other nodes and from the state directory.
+_Flag = Annotated[bool, Strict()]
+_Text = Annotated[str, Strict(), MaxLen(TEXT_MAX)]
+# A target has one state and one weight at a time.
+STATE_SLOT = "state"
+WEIGHT_SLOT = "weight"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Entry:
+    """What all overrides have. The annotations validate those from other nodes and from the disk.
 
     Attributes:
-        action: One of STATES, or a weight in percent such as "weight:50". "auto" and "weight:auto"
-            are tombstones.
+        since_ms: When it was set.
         expires_ms: When it expires; 0 for never.
         broke_glass: Whether the operator has ignored a safety rule.
-        sessions_until_ms: When the last session leaves a draining region; 0 for never.
-        since_ms: When it was set.
-        hold_stamp: If it has replaced a hold for manual failback, the stamp of that.
-        is_unconfirmed: It is a hold that only this edge has, and doesn't share: see `is_confirmed`.
-        pause_id: Set for PAUSE and its tombstone PAUSE_REMOVED. Each pause is an entry of its own,
-            so that one operator's steps never replace those of another.
-        is_resuming: The command of a pause has ended.
         lease_id: Set for a lease and its tombstone.
-        forwards_sessions: See DrillStep.
-        has_passed: It is the tombstone of a drill that has passed. So no node learns of the end
-            before the verdict, and sends sessions home in between.
     """
 
     target: Target
-    action: Annotated[str, Strict(), MaxLen(TEXT_MAX), Predicate(_is_action)]
-    reason: Annotated[str, Strict(), MaxLen(TEXT_MAX)]
-    author: Annotated[str, Strict(), MaxLen(TEXT_MAX)]
+    reason: _Text = ""
+    author: _Text = ""
     stamp: EntryStamp
-    expires_ms: UnixMilliseconds = 0
-    broke_glass: Annotated[bool, Strict()] = False
-    sessions_until_ms: UnixMilliseconds = 0
     since_ms: UnixMilliseconds = 0
-    hold_stamp: EntryStamp | None = None
-    is_unconfirmed: Annotated[bool, Strict()] = False
-    pause_id: PauseId | None = None
-    is_resuming: Annotated[bool, Strict()] = False
+    expires_ms: UnixMilliseconds = 0
+    broke_glass: _Flag = False
     lease_id: LeaseId | None = None
-    forwards_sessions: Annotated[bool, Strict()] = False
-    has_passed: Annotated[bool, Strict()] = False
-
-    def __post_init__(self) -> None:
-        # With `node_keys`, a region may set only overrides whose target names it
-        # (store/senders.py). Requiring the region `*` thus keeps one region from pausing the
-        # others.
-        is_pause = self.action in {PAUSE, PAUSE_REMOVED}
-        is_complete = self.pause_id and self.expires_ms and self.target.endswith("@*")
-        if (is_pause or self.pause_id) and not (is_pause and is_complete):
-            raise ValueError("a pause needs an id, an expiry and the target service@*")
-
-    def is_active(self, now_ms: int) -> bool:
-        is_tombstone = self.action.endswith("auto")
-        has_expired = 0 < self.expires_ms <= now_ms
-        return not is_tombstone and not has_expired
 
     @property
-    def is_hold(self) -> bool:
-        """Whether this is the drain that an edge sets because of `failback: manual`."""
-        return self.author == FAILBACK and self.action == "drain" and not self.expires_ms
+    def key(self) -> tuple[str, str]:
+        """What a newer override replaces."""
+        return self.target, STATE_SLOT
 
-    def sessions_end_in_s(self, now_ms: int) -> float | None:
-        """Return how long a region with this override still serves sessions; None for no limit."""
-        if self.action == "down" or self.is_hold:
-            return 0.0
-        if not self.sessions_until_ms:
-            return None
-        return max(0, self.sessions_until_ms - now_ms) / 1000
-
-    def session_share(self, now_ms: int) -> float:
-        """Return the share of its sessions that a region with this override still serves.
-
-        They leave in SESSION_STEPS steps, in the last quarter of the time to `sessions_until_ms`.
-        If all clients moved at once, they could overload the other regions. Given an hour, the
-        region serves all sessions for 45 minutes, and 40 % of them after 54.
-        """
-        left_s = self.sessions_end_in_s(now_ms)
-        if left_s is None:
-            return 1.0
-        if not left_s:
-            return 0.0
-
-        duration_s = (self.sessions_until_ms - self.since_ms) / 1000
-        quarter_s = duration_s / 4
-        if left_s >= quarter_s:
-            return 1.0
-        return math.ceil(SESSION_STEPS * left_s / quarter_s) / SESSION_STEPS
+    def is_active(self, now_ms: int) -> bool:
+        return not 0 < self.expires_ms <= now_ms
 
     @property
     def parsed_target(self) -> OverrideTarget:
-        """The parts of the target."""
         return OverrideTarget.parse(self.target)
-
-    @property
-    def weight(self) -> float | None:
-        """The factor for the target's weight; None if this override sets no weight."""
-        return _weight_of(self.action)
-
-    @property
-    def key(self) -> tuple[str, str | bool]:
-        """What a newer override replaces: a target has one state, one weight, and each of its pauses."""
-        return self.target, self.pause_id or self.action.startswith(WEIGHT)
 
     @property
     def text(self) -> str:
@@ -281,36 +196,253 @@ class Override:
         origin = f"set by {quoted(self.author)}"
         return f"{quoted(self.reason)}, {origin}" if self.reason else origin
 
-    def describe(self, now_ms: int, ttls: Mapping[str, float]) -> ActiveOverride:
-        """Return the override for the admin API.
 
-        Args:
-            now_ms: The current time.
-            ttls: The longest DNS TTL of each region, in seconds. It determines how long resolvers
-                may still cache an answer from before the region was drained.
-        """
-        age_s = max(0, now_ms - self.since_ms) / 1000
-        matching_ttls = [ttl_s for name, ttl_s in ttls.items() if latest_match([self], name)]
-        dns_ends_in_s = None
-        if matching_ttls and self.action in {"drain", "down"}:
-            dns_ends_in_s = round(max(0.0, max(matching_ttls) - age_s), 1)
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Drain(_Entry):
+    """The target gets new clients only if nothing else can serve them.
 
-        _, _, origin_node = self.stamp
-        return ActiveOverride(
-            target=self.target,
-            action=self.action,
-            reason=self.reason,
-            author=self.author,
-            origin_node=origin_node,
-            age_s=round(age_s, 1),
-            ends_in_s=round((self.expires_ms - now_ms) / 1000, 1) if self.expires_ms else None,
-            sessions_end_in_s=self.sessions_end_in_s(now_ms) if self.action == "drain" else None,
-            dns_ends_in_s=dns_ends_in_s,
-            broke_glass=self.broke_glass,
-        )
+    Attributes:
+        sessions_until_ms: When the last session leaves a draining region; 0 for never.
+        hold_stamp: If it has replaced a Hold, the stamp of that.
+        forwards_sessions: For the last step of a drill: see DrillStep.
+    """
+
+    kind: Literal["drain"] = "drain"
+    sessions_until_ms: UnixMilliseconds = 0
+    hold_stamp: EntryStamp | None = None
+    forwards_sessions: _Flag = False
 
 
-_OVERRIDE = ReportType[Override | None](Override, default=None)
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ForceUp(_Entry):
+    """The target gets its clients, whatever its checks say."""
+
+    kind: Literal["up"] = "up"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ForceDown(_Entry):
+    """The target loses its clients and its sessions. `hold_stamp` is like that of a Drain."""
+
+    kind: Literal["down"] = "down"
+    hold_stamp: EntryStamp | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Hold(_Entry):
+    """An edge has moved the target's clients, and its failback is manual.
+
+    Until it `is_confirmed`, only this edge has it: see control/overrides/manual_failback.py.
+    """
+
+    kind: Literal["hold"] = "hold"
+    is_confirmed: _Flag = True
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DelayedFailback(_Entry):
+    """The target has recovered, and drains until this expires, because of `failback: after 10m`."""
+
+    kind: Literal["delayed_failback"] = "delayed_failback"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Weight(_Entry):
+    """The target gets this percentage of its usual clients."""
+
+    kind: Literal["weight"] = "weight"
+    percent: Annotated[float, Strict(), Ge(0), Le(PERCENT_MAX)]
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return self.target, WEIGHT_SLOT
+
+    @property
+    def factor(self) -> float:
+        return self.percent / 100
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrillForward(_Entry):
+    """A region forwards this percentage of its clients for a drill: see DrillStep.
+
+    It takes the place of the region's state, so that a drain or an undrain ends it.
+    """
+
+    kind: Literal["forward"] = "forward"
+    percent: Annotated[int, Strict(), Ge(0), Le(100)]
+    forwards_sessions: _Flag = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServicePause(_Entry):
+    """The requests of `service@*` wait, because of `gslb pause`. See control/overrides/pauses/.
+
+    Attributes:
+        pause_id: Each pause is an entry of its own, so that one operator's steps never replace
+            those of another.
+        is_resuming: Its command has ended.
+        is_over: It is a tombstone.
+    """
+
+    kind: Literal["pause"] = "pause"
+    pause_id: PauseId
+    is_resuming: _Flag = False
+    is_over: _Flag = False
+
+    def __post_init__(self) -> None:
+        # With `node_keys`, a region may set only overrides whose target names it
+        # (store/senders.py). Requiring the region `*` thus keeps one region from pausing the
+        # others.
+        if not (self.expires_ms and self.target.endswith("@*")):
+            raise ValueError("a pause needs an expiry and the target service@*")
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return self.target, self.pause_id
+
+    def is_active(self, now_ms: int) -> bool:
+        return not self.is_over and now_ms < self.expires_ms
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Removal(_Entry):
+    """The tombstone of the target's state, or with `of_weight` of its weight.
+
+    Attributes:
+        has_passed: It ends a drill that has passed. So no node learns of the end before the
+            verdict, and sends sessions home in between.
+    """
+
+    kind: Literal["removal"] = "removal"
+    of_weight: _Flag = False
+    has_passed: _Flag = False
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return self.target, WEIGHT_SLOT if self.of_weight else STATE_SLOT
+
+    def is_active(self, now_ms: int) -> bool:
+        return False
+
+
+StateOverride = Drain | ForceUp | ForceDown | Hold | DelayedFailback
+Override = StateOverride | Weight | DrillForward | ServicePause | Removal
+# In Redis and on the disk, an override is an object with its fields, of which `kind` selects the class.
+StoredOverride = Annotated[Override, Discriminator("kind")]
+_OVERRIDE = ReportType[Override | None](StoredOverride, default=None)
+_Kind = TypeVar("_Kind", bound=Override)
+
+
+def action_of(override: Override) -> str:
+    """Return the word that the API, the commands and the history use. It is only for display."""
+    match override:
+        case Drain() | Hold() | DelayedFailback():
+            return "drain"
+        case ForceUp() | ForceDown():
+            return override.kind
+        case Weight():
+            return weight_action(override.percent)
+        case DrillForward():
+            return f"{FORWARD}{override.percent}"
+        case ServicePause():
+            return "pause:auto" if override.is_over else "pause"
+        case Removal():
+            return weight_action(None) if override.of_weight else "auto"
+        case _:
+            assert_never(override)
+
+
+def requested_state(override: StateOverride) -> State:
+    """Return the state that an override gives a healthy target."""
+    match override:
+        case Drain() | Hold() | DelayedFailback():
+            return State.DRAINING
+        case ForceUp():
+            return State.UP
+        case ForceDown():
+            return State.DOWN
+        case _:
+            assert_never(override)
+
+
+def is_automatic(override: Override) -> bool:
+    """Whether gslb has set it, and not an operator or a command."""
+    match override:
+        case Hold() | DelayedFailback():
+            return True
+        case Drain() | ForceUp() | ForceDown():
+            return False
+        case Weight() | DrillForward() | ServicePause() | Removal():
+            return False
+        case _:
+            assert_never(override)
+
+
+def sessions_end_in_s(override: StateOverride | None, now_ms: int) -> float | None:
+    """Return how long a region with this override still serves sessions; None for no limit."""
+    match override:
+        case ForceDown() | Hold():
+            return 0.0
+        case Drain(sessions_until_ms=until_ms):
+            return max(0, until_ms - now_ms) / 1000 if until_ms else None
+        case None | ForceUp() | DelayedFailback():
+            return None
+        case _:
+            assert_never(override)
+
+
+def session_share(override: StateOverride | None, now_ms: int) -> float:
+    """Return the share of its sessions that a region with this override still serves.
+
+    They leave in SESSION_STEPS steps, in the last quarter of the time to `sessions_until_ms`.
+    If all clients moved at once, they could overload the other regions. Given an hour, the
+    region serves all sessions for 45 minutes, and 40 % of them after 54.
+    """
+    left_s = sessions_end_in_s(override, now_ms)
+    if override is None or left_s is None:
+        return 1.0
+    if not left_s:
+        return 0.0
+    quarter_s = (left_s + (now_ms - override.since_ms) / 1000) / 4
+    if left_s >= quarter_s:
+        return 1.0
+    return math.ceil(SESSION_STEPS * left_s / quarter_s) / SESSION_STEPS
+
+
+def describe_override(override: Override, now_ms: int, ttls: Mapping[str, float]) -> ActiveOverride:
+    """Return an override for the admin API.
+
+    Args:
+        override: An active one.
+        now_ms: The current time.
+        ttls: The longest DNS TTL of each region, in seconds. It determines how long resolvers
+            may still cache an answer from before the region was drained.
+    """
+    age_s = max(0, now_ms - override.since_ms) / 1000
+    dns_ends_in_s = sessions_s = None
+    if isinstance(override, StateOverride) and requested_state(override) is not State.UP:
+        if matching := [ttl_s for name, ttl_s in ttls.items() if latest_match([override], name)]:
+            dns_ends_in_s = round(max(0.0, max(matching) - age_s), 1)
+        if requested_state(override) is State.DRAINING:
+            sessions_s = sessions_end_in_s(override, now_ms)
+
+    _, _, origin_node = override.stamp
+    return ActiveOverride(
+        target=override.target,
+        action=action_of(override),
+        reason=override.reason,
+        author=override.author,
+        origin_node=origin_node,
+        age_s=round(age_s, 1),
+        ends_in_s=round((override.expires_ms - now_ms) / 1000, 1) if override.expires_ms else None,
+        sessions_end_in_s=sessions_s,
+        dns_ends_in_s=dns_ends_in_s,
+        broke_glass=override.broke_glass,
+    )
+
+
+# The map
 
 
 def _group_of(override: Override) -> tuple[str, bool, bool, bool]:
@@ -321,13 +453,18 @@ def _group_of(override: Override) -> tuple[str, bool, bool, bool]:
     drain could come back. A compromised region could do the same to another.
     """
     target = override.parsed_target
-    return target.region, bool(target.pool), bool(target.service), bool(override.pause_id)
+    return (
+        target.region,
+        bool(target.pool),
+        bool(target.service),
+        isinstance(override, ServicePause),
+    )
 
 
 class Overrides(LwwMap[Override]):
     """All overrides of the cluster, as far as this node knows them.
 
-    `set` records an operator's command at this node, and the inherited `merge` adds the overrides
+    `add` records an override of this node, and the inherited `merge` adds the overrides
     that other nodes report. The query methods return only overrides that are active at `now_ms`, a
     time on the node's clock (see runtime/clock.py).
     """
@@ -341,41 +478,6 @@ class Overrides(LwwMap[Override]):
             group_of=_group_of,
         )
 
-    def set(
-        self,
-        target: str,
-        action: str,
-        *,
-        reason: str,
-        author: str,
-        now_ms: int,
-        expires_ms: int = 0,
-        broke_glass: bool = False,
-        sessions_until_ms: int = 0,
-        hold_stamp: Stamp | None = None,
-        is_unconfirmed: bool = False,
-    ) -> Override:
-        """Set an override, or remove one with the action "auto" or "weight:auto".
-
-        Raises:
-            ValueError: The target is invalid, or there are too many overrides.
-        """
-        override = Override(
-            target=_canonical_target(target),
-            action=action,
-            reason=reason[:TEXT_MAX],
-            author=author[:TEXT_MAX],
-            stamp=self.tick(now_ms),
-            expires_ms=expires_ms,
-            broke_glass=broke_glass,
-            sessions_until_ms=sessions_until_ms,
-            since_ms=now_ms,
-            hold_stamp=hold_stamp,
-            is_unconfirmed=is_unconfirmed,
-        )
-        self.add(override, now_ms)
-        return override
-
     def tick(self, now_ms: int) -> Stamp:
         """Return a stamp that no renewal of a known lease can overtake, even on a slow clock."""
         leases_ms = [entry.stamp[0] for entry in self.entries.values() if entry.lease_id]
@@ -385,7 +487,7 @@ class Overrides(LwwMap[Override]):
         """Store an override of this node. Raises ValueError if there are too many."""
         # A hold keeps clients from stale data, and no operator is there to make room for it. So it
         # may displace another override.
-        if not self.put(override, now_ms, may_displace=override.is_hold):
+        if not self.put(override, now_ms, may_displace=isinstance(override, Hold)):
             raise ValueError(
                 f"there are {OVERRIDES_MAX} overrides already: remove one first, see `gslb status`"
             )
@@ -397,76 +499,84 @@ class Overrides(LwwMap[Override]):
         """
         entry = super()._to_local_clock(entry, ahead_ms)
         known = self.entries.get(entry.key)
-        if entry.pause_id and known is not None:
+        if isinstance(entry, ServicePause) and known is not None:
             return replace(entry, expires_ms=min(entry.expires_ms, known.expires_ms))
         return entry
 
     # Queries
 
-    def pauses(self, now_ms: int) -> dict[str, Override]:
-        """Return the pauses that haven't expired, by id. This includes the removed ones."""
+    def pauses(self, now_ms: int) -> dict[str, ServicePause]:
+        """Return the pauses that haven't expired, by id. This includes those that are over."""
         return {
-            override.pause_id: override
-            for override in self.entries.values()
-            if override.pause_id and 0 < override.expires_ms - now_ms <= PAUSE_MAX_S * 1000
+            one.pause_id: one
+            for one in self.entries.values()
+            if isinstance(one, ServicePause) and 0 < one.expires_ms - now_ms <= PAUSE_MAX_S * 1000
         }
 
     def drill(self, now_ms: int) -> DrillStep | None:
         """Return the step of the running drill. A leased drain is its last one."""
         for one in self.active(now_ms):
-            is_drain = one.action == "drain"
-            percent = 100 if is_drain else _FORWARDED_PERCENT.get(one.action)
-            if one.lease_id and percent is not None:
+            if one.lease_id and isinstance(one, DrillForward | Drain):
+                percent = one.percent if isinstance(one, DrillForward) else 100
+                is_drain = isinstance(one, Drain)
                 return DrillStep(one.lease_id, one.target, percent, one.forwards_sessions, is_drain)
         return None
 
     def passed_drills(self) -> frozenset[str]:
         """Return `Status.passed_drills`."""
-        return frozenset(one.target for one in self.entries.values() if one.has_passed)
+        removals = (one for one in self.entries.values() if isinstance(one, Removal))
+        return frozenset(one.target for one in removals if one.has_passed)
 
-    def states(self, now_ms: int) -> list[Override]:
+    def states(self, now_ms: int) -> list[StateOverride]:
         """Return the active overrides that drain a target, or force it up or down."""
-        return [override for override in self.active(now_ms) if override.action in STATES]
+        return states_in(self.active(now_ms))
 
-    def weights(self, now_ms: int) -> list[Override]:
-        """Return the active overrides that change the weight of a target."""
-        return [override for override in self.active(now_ms) if override.weight is not None]
+    def weights(self, now_ms: int) -> list[Weight]:
+        return weights_in(self.active(now_ms))
 
-    def of_region(self, region: str, now_ms: int) -> Override | None:
+    def of_region(self, region: str, now_ms: int) -> StateOverride | None:
         """Return the override that sets the state of a region, if there is one."""
         return latest_match(self.states(now_ms), region)
 
 
-def latest_match(active: Iterable[Override], name: str) -> Override | None:
+def states_in(overrides: Iterable[Override]) -> list[StateOverride]:
+    """Return those that set a state, in the same order."""
+    return [override for override in overrides if isinstance(override, StateOverride)]
+
+
+def weights_in(overrides: Iterable[Override]) -> list[Weight]:
+    """Return those that set a weight, in the same order."""
+    return [override for override in overrides if isinstance(override, Weight)]
+
+
+def latest_match(active: Iterable[_Kind], name: str) -> _Kind | None:
     """Return the last override that matches a region, a pool, a server or `service@region`.
 
-    An operator's `*.apps.example.com@eu-west` is a pattern. If the author is FAILBACK, the same
+    An operator's `*.apps.example.com@eu-west` is a pattern. If gslb has set the override, the same
     target means only the service with exactly this name.
     """
     latest = None
-    for override in active:
-        if override.target == name or (
-            override.author != FAILBACK and matches(override.target, name)
-        ):
-            latest = override
+    for one in active:
+        if one.target == name or (not is_automatic(one) and matches(one.target, name)):
+            latest = one
     return latest
 
 
-class OverrideIndex:
+class OverrideIndex(Generic[_Kind]):
     """Finds the overrides of thousands of names, without comparing each with every override.
 
     Args:
         active: The overrides, oldest first.
     """
 
-    def __init__(self, active: Iterable[Override]) -> None:
+    def __init__(self, active: Iterable[_Kind]) -> None:
         self._active = list(active)
         self._positions = {override.target: index for index, override in enumerate(self._active)}
         self._pattern_positions = [
             index for target, index in self._positions.items() if "*" in target or "?" in target
         ]
 
-    def latest(self, name: str) -> Override | None:
+    def latest(self, name: str) -> _Kind | None:
         """Return the same as `latest_match`."""
         positions = self._pattern_positions
         if name in self._positions:
@@ -475,12 +585,12 @@ class OverrideIndex:
             return None
         return latest_match((self._active[index] for index in sorted(positions)), name)
 
-    def of_service(self, service: str | None, region: str) -> Override | None:
+    def of_service(self, service: str | None, region: str) -> _Kind | None:
         """Return the last override of a service in a region, or else of the region."""
         own = self.latest(service_key(service, region)) if service else None
         return own or self.latest(region)
 
-    def of_server(self, region: str, pool: str, server: str) -> Override | None:
+    def of_server(self, region: str, pool: str, server: str) -> _Kind | None:
         """Return the last override of a server, or else of its pool."""
         of_server = self.latest(str(OverrideTarget(region, pool, server)))
         return of_server or self.latest(str(OverrideTarget(region, pool)))
@@ -507,15 +617,15 @@ class Exclusions:
     ) -> ExclusionReason | None:
         """Return why a region takes no new clients (of `service`); None if it takes them."""
         override = self._states.of_service(service, region)
-        if override is not None and override.action != "up":
-            return ExclusionReason(override.action)
+        if override is not None and not isinstance(override, ForceUp):
+            return ExclusionReason(action_of(override))
         if override is None and health is State.DOWN:
             return ExclusionReason.UNHEALTHY
 
         targets = [region, service_key(service, region)] if service else [region]
         for target in targets:
-            override = self._weights.latest(target)
-            if override is not None and not override.weight:
+            weight = self._weights.latest(target)
+            if weight is not None and not weight.percent:
                 return ExclusionReason.ZERO_WEIGHT
         return None
 

@@ -105,7 +105,7 @@ def drains(*targets):
     return [
         {
             "target": target,
-            "action": "drain",
+            "kind": "drain",
             "reason": "",
             "author": "attacker",
             "stamp": [now_ms, number, "attacker"],

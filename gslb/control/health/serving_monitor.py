@@ -11,7 +11,7 @@ from gslb.common.json_documents import json_fields
 from gslb.common.text import some_names
 from gslb.control.cluster.members import Members
 from gslb.control.health.server_monitor import ServerMonitor
-from gslb.health.overrides import Override
+from gslb.health.overrides import Drain, ForceUp, Override
 from gslb.health.regions.serving import (
     ADDRESS_MOVE_S,
     SERVING,
@@ -85,7 +85,7 @@ class ServingMonitor(Component):
         latest = by_last_checks(reports)
         self.fault = fault or _describe_misses(missed_pools(latest[self._node], latest))
         serving = serving_nodes(reports)
-        is_forced_up = override is not None and override.action == "up"
+        is_forced_up = isinstance(override, ForceUp)
         is_withdrawn = bool(serving) and self._node not in serving and not is_forced_up
         self._record(serving, override, now, is_withdrawn=is_withdrawn)
         return is_withdrawn
@@ -98,7 +98,7 @@ class ServingMonitor(Component):
         paths = self._paths.items()
         since = self._withdrawn_since
         return NodeReport(
-            is_drained=override is not None and override.action == "drain",
+            is_drained=isinstance(override, Drain),
             reached=tuple(pool for pool, path in paths if path.is_reached),
             unreached=tuple(pool for pool, path in paths if path.is_unreached),
             failing=tuple(pool for pool, path in paths if path.is_failing),

@@ -85,17 +85,11 @@ class OverrideApi(Component):
             ChangeRefused: The change is invalid, or breaks a safety rule without `break_glass`.
         """
         target, violation = self.check(body)
-        if body.lease:
-            # Renewals are checked, too, so a lease ends when the other regions no longer suffice.
-            if violation:
-                raise ChangeRefused(violation, 409, "target")
-            self._control.apply_lease(body, target)
-            return self._list_overrides()
-
+        # Renewals are checked, too, so a lease ends when the other regions no longer suffice.
         if violation and not body.break_glass:
-            message = f"{violation}; --break-glass ignores this rule, and is recorded"
-            raise ChangeRefused(message, 409, "target")
-        self._control.apply(body, target, violation)
+            remedy = "" if body.lease else "; --break-glass ignores this rule, and is recorded"
+            raise ChangeRefused(violation + remedy, 409, "target")
+        self._control.apply(body.model_copy(update={"target": str(target)}), violation)
         return self._list_overrides()
 
     def check(
@@ -128,5 +122,6 @@ class OverrideApi(Component):
         safety = SafetyCheck(
             plan, self._publisher.status, safety_rules(config), leaders, overrides, now_ms
         )
-        action = "drain" if body.action == "forward" else body.full_action
-        return target, safety.violation(target, action)
+        action = "drain" if body.action == "forward" else body.action
+        request = body.model_copy(update={"target": str(target), "action": action})
+        return target, safety.violation(request)

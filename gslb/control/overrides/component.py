@@ -16,6 +16,7 @@ from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.control.cluster.members import Member, Members
 from gslb.control.overrides.effects import (
+    ServerOverrides,
     apply_session_shares,
     apply_to_claims,
     forced_services,
@@ -24,7 +25,7 @@ from gslb.control.overrides.effects import (
     weight_factors,
 )
 from gslb.control.overrides.failback import failback_drains
-from gslb.control.overrides.leases import is_renewal, leased
+from gslb.control.overrides.leases import is_renewal
 from gslb.control.overrides.models import (
     DRAINED,
     INTERNAL_CONNECTIONS,
@@ -33,18 +34,28 @@ from gslb.control.overrides.models import (
     OverridesStatus,
 )
 from gslb.control.overrides.problems import forced_up, forgotten_overrides
+from gslb.control.overrides.requests import apply_request
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import (
     FAILBACK,
-    NODE_ACTIONS,
-    PAUSE_REMOVED,
-    STATES,
-    TEXT_MAX,
+    STATE_SLOT,
     ActiveOverride,
+    DelayedFailback,
+    Drain,
+    ForceUp,
+    Hold,
     Override,
     Overrides,
+    Removal,
+    ServicePause,
+    StateOverride,
+    action_of,
+    describe_override,
     matches,
+    requested_state,
+    session_share,
+    sessions_end_in_s,
 )
 from gslb.model import Factor, NodeId, OverrideTarget, RegionStatus, ServerKey, State
 from gslb.model.problems import Problem
@@ -95,8 +106,8 @@ class OverrideControl(Component):
         self._failing_checks = failing_checks
         self.overrides = Overrides(context.node)
         context.directory.restore("overrides", self._restore)
-        # The results of `_by_server`, each with the inputs from which it was computed.
-        self._server_cache: dict[str, tuple[object, Mapping[ServerKey, Override]]] = {}
+        # The result of `_by_server`, with the inputs from which it was computed.
+        self._server_cache: tuple[object, ServerOverrides] = None, ServerOverrides({}, {})
         self._claims_cache: tuple[object, Mapping[str, Claims]] = None, {}  # likewise for `claims`
         self._report_cache: tuple[object, list[JsonObject]] = None, []  # and for `report`
         members.watch(self._merge, OVERRIDES)
@@ -106,7 +117,7 @@ class OverrideControl(Component):
         if saved and has_rebooted(saved):
             # Only the time of day could tell what is left of a pause, and it may have been set back.
             for key, override in self.overrides.entries.items():
-                if override.pause_id:
+                if isinstance(override, ServicePause):
                     self.overrides.entries[key] = replace(override, expires_ms=1)
 
     async def run(self) -> None:
@@ -116,137 +127,66 @@ class OverrideControl(Component):
 
     # Changes
 
-    def apply(self, change: OverrideRequest, target: OverrideTarget, violation: str | None) -> None:
-        """Set or remove an override, save it, and make a new Status.
+    def apply(self, request: OverrideRequest, violation: str | None = None) -> None:
+        """Set, renew or remove an override, save it, and make a new Status.
 
         Args:
-            change: The operator's request, which OverrideApi has checked.
-            target: Its normalized target.
+            request: As OverrideApi has checked it, with its normalized target.
             violation: The safety rule that the operator breaks with it, if any.
 
         Raises:
-            ChangeRefused: There are too many overrides, or this one would end a hold unnoticed.
+            ChangeRefused: See `apply_request`.
         """
+        before = dict(self.overrides.entries)
         now_ms = self._context.now_ms()
-        author = change.author or "anonymous"
-        expires_ms = 0
-        if change.duration:
-            expires_ms = now_ms + int(change.duration * 1000)
-        sessions_until_ms = 0
-        if change.sessions_until is not None:
-            sessions_until_ms = now_ms + int(change.sessions_until * 1000)
-        hold_stamp = None
-        replaced = self.overrides.entries.get((str(target), False))
-        if replaced is not None and change.full_action in {"drain", "down"}:
-            hold_stamp = replaced.stamp if replaced.is_hold else replaced.hold_stamp
-        if hold_stamp is not None:
-            if expires_ms:
-                message = f"{target} is held for manual failback, so this override must not expire"
-                raise ChangeRefused(message, 409, "for")
-            sessions_until_ms = now_ms  # they have left already
-        try:
-            override = self.overrides.set(
-                str(target),
-                change.full_action,
-                reason=change.reason,
-                author=author,
-                now_ms=now_ms,
-                expires_ms=expires_ms,
-                broke_glass=bool(violation),
-                sessions_until_ms=sessions_until_ms,
-                hold_stamp=hold_stamp,
-            )
-        except ValueError as error:
-            raise ChangeRefused(str(error), 409, "target") from None
-        self._emit_change(override, violation)
-        if change.full_action == "auto":
-            self._release_holds_in(str(target), author)
+        for change in apply_request(self.overrides, request, now_ms, breaks_glass=bool(violation)):
+            if not is_renewal(change, before.get(change.key)):
+                self._emit_change(change, violation)
         self._save()
         self._evaluate()  # the operator's override counts at once
 
-    def apply_pause(self, override: Override) -> None:
+    def apply_pause(self, pause: ServicePause) -> None:
         """Like `apply`, for a step of a pause that PauseApi has checked."""
         try:
-            self.overrides.add(override, self._context.now_ms())
+            self.overrides.add(pause, self._context.now_ms())
         except ValueError as error:
             raise ChangeRefused(str(error), 409, "service") from None
-        if override.action == PAUSE_REMOVED or not override.is_resuming:
-            self._emit_change(override, "")
-        self._save()
-        self._evaluate()
-
-    def apply_lease(self, change: OverrideRequest, target: OverrideTarget) -> None:
-        """Like `apply`, for a request with a `lease`. A renewal is no event."""
-        now_ms = self._context.now_ms()
-        wanted = Override(
-            target=str(target),
-            action=change.full_action,
-            reason=change.reason,
-            author=change.author[:TEXT_MAX] or "anonymous",
-            stamp=self.overrides.tick(now_ms),
-            expires_ms=now_ms + int(change.duration * 1000) if change.duration else 0,
-            since_ms=now_ms,
-            lease_id=change.lease,
-            forwards_sessions=change.forwards_sessions,
-            has_passed=change.has_passed and change.action == "auto",
-        )
-        current = self.overrides.entries.get(wanted.key)
-        override = leased(wanted, change.sequence, current, now_ms)
-        try:
-            self.overrides.add(override, now_ms)
-        except ValueError as error:
-            raise ChangeRefused(str(error), 409, "target") from None
-        if not is_renewal(override, current):
-            self._emit_change(override, None)
+        if pause.is_over or not pause.is_resuming:
+            self._emit_change(pause)
         self._save()
         self._evaluate()
 
     def _record_expired_leases(self) -> None:
         """Tell the history of the end of a lease, which wasn't known at its start."""
         now_ms = self._context.now_ms()
-        for key, override in self.overrides.entries.items():
-            if override.lease_id and override.action != "auto" and not override.is_active(now_ms):
+        for key, one in self.overrides.entries.items():
+            if one.lease_id and not isinstance(one, Removal) and not one.is_active(now_ms):
                 # It keeps its stamp, so a renewal that this node has missed still wins.
-                self.overrides.entries[key] = replace(override, action="auto")
+                self.overrides.entries[key] = Removal(
+                    target=one.target, author=one.author, stamp=one.stamp, lease_id=one.lease_id
+                )
                 self._save()
                 if self._context.role == "edge":
-                    text = f"override expired, because it wasn't renewed: {override.target}"
-                    emit(log, "override", override.target, "auto", text)
+                    text = f"override expired, because it wasn't renewed: {one.target}"
+                    emit(log, "override", one.target, "auto", text)
 
-    def _release_holds_in(self, region: str, author: str) -> None:
-        """End the holds of single services. A service's check often fails before its region does."""
-        now_ms = self._context.now_ms()
-        for hold in self.overrides.states(now_ms):
-            if hold.is_hold and hold.parsed_target.region == region:
-                removal = self.overrides.set(
-                    hold.target, "auto", reason="", author=author, now_ms=now_ms
-                )
-                self._emit_change(removal, "")
-
-    def _emit_change(self, override: Override, violation: str | None) -> None:
+    def _emit_change(self, override: Override, violation: str | None = None) -> None:
         """Log an event for an override that an operator has set or removed."""
         details: JsonObject = {}
-        if override.action.endswith("auto"):
-            text = f"override removed: {override.target}"
-        else:
-            text = f"override: {override.action} {override.target}"
+        action = action_of(override)
+        if override.is_active(override.since_ms):
+            text = f"override: {action} {override.target}"
             details["reason"] = override.reason or "no reason given"
             details["until"] = "it is removed"
             if override.expires_ms and not override.lease_id:
                 details["until"] = self._format_time(override.expires_ms)
-            if override.sessions_until_ms:
+            if isinstance(override, Drain) and override.sessions_until_ms:
                 details["sessions_until"] = self._format_time(override.sessions_until_ms)
             if violation:
                 details["violated_rule"] = violation
-        emit(
-            log,
-            "override",
-            override.target,
-            override.action,
-            text,
-            author=override.author,
-            **details,
-        )
+        else:
+            text = f"override removed: {override.target}"
+        emit(log, "override", override.target, action, text, author=override.author, **details)
 
     def _format_time(self, at_ms: int) -> str:
         return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self._context.unix_s(at_ms)))
@@ -264,63 +204,64 @@ class OverrideControl(Component):
         drained = False
         for name in recovered:
             for target, until_ms in failback_drains(name, self._plans.plan, self.overrides, now_ms):
-                reason = "it has recovered, and its failback is delayed"
+                delay = DelayedFailback(
+                    target=target,
+                    reason="it has recovered, and its failback is delayed",
+                    author=FAILBACK,
+                    stamp=self.overrides.tick(now_ms),
+                    since_ms=now_ms,
+                    expires_ms=until_ms,
+                )
                 text = f"{target} has recovered, and gets no new clients until its failback"
-                if self._set_failback_drain(target, reason, text, until_ms):
-                    drained = True
+                drained |= self._add_automatic(delay, text)
         if drained:
             self._save()
         return drained
 
     def begin_holds(self, targets: Collection[str]) -> None:
-        """Drain what has just lost its clients, and has a manual failback, at this edge only."""
+        """Hold what has just lost its clients, and has a manual failback, at this edge only."""
         for target in targets:
             text = f"{target} is held for manual failback: it gets no clients until `gslb undrain`"
-            self._set_failback_drain(
-                target, "this edge sent its clients elsewhere", text, is_unconfirmed=True
-            )
+            self._hold(target, "this edge sent its clients elsewhere", text, is_confirmed=False)
         if targets:
             self._save()
 
-    def settle_hold(self, hold: Override, *, is_confirmed: bool) -> None:
-        """Share a drain of `begin_holds` with all nodes, or withdraw it."""
+    def settle_hold(self, hold: Hold, *, is_confirmed: bool) -> None:
+        """Share a hold of `begin_holds` with all nodes, or withdraw it."""
         if is_confirmed:
             text = f"{hold.target} is held for manual failback at all nodes"
-            self._set_failback_drain(hold.target, "held for manual failback", text)
+            self._hold(hold.target, "held for manual failback", text, is_confirmed=True)
         else:
             text = f"{hold.target} gets its clients back, because only this edge saw it down"
             emit(log, "failback", hold.target, "withdrawn", text)
-            # A removal would spread. Instead, take up again what the drain has hidden.
+            # A removal would spread. Instead, take up again what the hold has hidden.
             del self.overrides.entries[hold.key]
             for member in self._members.known.values():
                 self._merge_from(member)
         self._save()
 
-    def _set_failback_drain(
-        self,
-        target: str,
-        reason: str,
-        text: str,
-        expires_ms: int = 0,
-        *,
-        is_unconfirmed: bool = False,
-    ) -> bool:
-        """Set a drain that delays a failback, and log `text`. Return False if it was refused."""
+    def _hold(self, target: str, reason: str, text: str, *, is_confirmed: bool) -> None:
+        now_ms = self._context.now_ms()
+        hold = Hold(
+            target=target,
+            reason=reason,
+            author=FAILBACK,
+            stamp=self.overrides.tick(now_ms),
+            since_ms=now_ms,
+            is_confirmed=is_confirmed,
+        )
+        self._add_automatic(hold, text)
+
+    def _add_automatic(self, override: Hold | DelayedFailback, text: str) -> bool:
+        """Add an override that delays a failback, and log `text`. Return False if it was refused."""
+        target = override.target
         try:
-            self.overrides.set(
-                target,
-                "drain",
-                reason=reason,
-                author=FAILBACK,
-                now_ms=self._context.now_ms(),
-                expires_ms=expires_ms,
-                is_unconfirmed=is_unconfirmed,
-            )
+            self.overrides.add(override, override.since_ms)
         except ValueError as error:
             text = f"{target} gets its clients back at once, because `failback` can't be applied: {error}"
             emit(log, "failback", target, "refused", text, level=logging.ERROR)
             return False
-        emit(log, "failback", target, "pending", text, reason=reason)
+        emit(log, "failback", target, "pending", text, reason=override.reason)
         return True
 
     # Reports between nodes
@@ -356,14 +297,16 @@ class OverrideControl(Component):
         context = self._context
         now_ms = context.now_ms()
         for position, override in enumerate(self.overrides.newest_first()):
-            if override.pause_id and override.expires_ms <= now_ms:
+            if isinstance(override, ServicePause) and override.expires_ms <= now_ms:
                 continue  # it has expired at every node, so none needs its tombstone
+            if isinstance(override, Hold) and not override.is_confirmed:
+                continue
             _, _, origin = override.stamp
             is_own = origin == context.node or matches(
                 override.parsed_target.region, context.region
             )
             is_current = position < RECENT_CHANGES or override.is_active(now_ms)
-            if (context.role == "edge" or is_own or is_current) and not override.is_unconfirmed:
+            if context.role == "edge" or is_own or is_current:
                 yield override
 
     def _save(self) -> None:
@@ -381,9 +324,9 @@ class OverrideControl(Component):
         A hold for manual failback is applied later, by `with_holds`.
         """
         return {
-            name: (STATES[override.action], override.text)
+            name: (requested_state(override), override.text)
             for name, override in self._by_region().items()
-            if not override.is_hold
+            if not isinstance(override, Hold)
         }
 
     def taken_out(self) -> set[str]:
@@ -418,37 +361,25 @@ class OverrideControl(Component):
 
     def servers(self) -> dict[str, tuple[State, str]]:
         """Return the forced states of a region node's servers, by `pool/server id`."""
-        overrides = self._by_server("states", self.overrides.states(self._context.now_ms()))
-        return {
-            str(key): (STATES[override.action], override.text)
-            for key, override in overrides.items()
-        }
+        states = self._by_server().states
+        return {str(key): (requested_state(one), one.text) for key, one in states.items()}
 
     def weights(self) -> dict[ServerKey, float]:
         """Return the factors that overrides apply to the weights of servers."""
-        overrides = self._by_server("weights", self.overrides.weights(self._context.now_ms()))
-        return {
-            key: override.weight
-            for key, override in overrides.items()
-            if override.weight is not None
-        }
+        return {key: weight.factor for key, weight in self._by_server().weights.items()}
 
-    def _by_region(self) -> dict[str, Override]:
+    def _by_region(self) -> dict[str, StateOverride]:
         return overrides_by_region(self.overrides, self._plans.plan.regions, self._context.now_ms())
 
-    def _by_server(self, kind: str, active: Iterable[Override]) -> Mapping[ServerKey, Override]:
-        """Return the override in `active` that applies to each server of this node.
-
-        This runs four times a second, so the result is cached under the name `kind`.
-        """
+    def _by_server(self) -> ServerOverrides:
+        """Return the overrides of this node's servers. This runs often, so the result is cached."""
         plan = self._plans.plan
-        server_overrides = tuple(override for override in active if override.parsed_target.pool)
-        inputs = (server_overrides, plan.generation)
-        cached_inputs, by_server = self._server_cache.get(kind, (None, {}))
-        if cached_inputs != inputs:
-            by_server = overrides_by_server(server_overrides, self._context.region, plan)
-            self._server_cache[kind] = (inputs, by_server)
-        return by_server
+        active = self.overrides.active(self._context.now_ms())
+        active = [override for override in active if override.parsed_target.pool]
+        inputs = active, plan.generation
+        if inputs != self._server_cache[0]:
+            self._server_cache = inputs, overrides_by_server(active, self._context.region, plan)
+        return self._server_cache[1]
 
     def region_weights(self) -> dict[str, Factor]:
         """Return the weights that overrides set, by region and by `service@region`."""
@@ -466,12 +397,12 @@ class OverrideControl(Component):
         if not self._context.region:
             return ""
         override = self.overrides.of_region(self._context.region, self._context.now_ms())
-        if override is None or override.action not in {"drain", "down"}:
+        if override is None or requested_state(override) is State.UP:
             return ""
         # The self-report "draining" would end the alert about a region that has no servers yet.
-        return "" if override.is_hold and not has_servers else override.text
+        return "" if isinstance(override, Hold) and not has_servers else override.text
 
-    def of_node(self) -> Override | None:
+    def of_node(self) -> Drain | ForceUp | None:
         """Return the override that drains this region node alone, or forces it up.
 
         The name of a node has the form of a pool's. So a pattern such as `eu-west/*` means only
@@ -479,11 +410,12 @@ class OverrideControl(Component):
         """
         node = self._context.node
         balancer = self._plans.plan.balancer
-        override = self.overrides.entries.get((node, False))
-        if override is None or balancer is None or NodeId.parse(node).instance in balancer.pools:
+        if balancer is None or NodeId.parse(node).instance in balancer.pools:
             return None
-        is_for_nodes = override.action in NODE_ACTIONS
-        return override if is_for_nodes and override.is_active(self._context.now_ms()) else None
+        override = self.overrides.entries.get((node, STATE_SLOT))
+        if isinstance(override, Drain | ForceUp) and override.is_active(self._context.now_ms()):
+            return override
+        return None
 
     def sessions(self) -> tuple[float, float | None]:
         """Return how this region node treats its sticky sessions during a drain.
@@ -494,9 +426,7 @@ class OverrideControl(Component):
         """
         now_ms = self._context.now_ms()
         override = self.overrides.of_region(self._context.region, now_ms)
-        if override is None:
-            return 1.0, None
-        return override.session_share(now_ms), override.sessions_end_in_s(now_ms)
+        return session_share(override, now_ms), sessions_end_in_s(override, now_ms)
 
     # Status and metrics
 
@@ -504,16 +434,15 @@ class OverrideControl(Component):
         now_ms = self._context.now_ms()
         active = self.overrides.active(now_ms)
         yield from forgotten_overrides(active, now_ms, self._context.unix_s())
-        yield from forced_up(self._overridden_failures(now_ms))
+        yield from forced_up(self._overridden_failures())
 
-    def _overridden_failures(self, now_ms: int) -> list[tuple[Override, str, str]]:
+    def _overridden_failures(self) -> list[tuple[StateOverride, str, str]]:
         """Return the override, the name and the error of each region or server that fails."""
         errors = self._failing_checks()
         if not errors:
             return []
         targets = {name: (override, name) for name, override in self._by_region().items()}
-        by_server = self._by_server("states", self.overrides.states(now_ms))
-        for key, override in by_server.items():
+        for key, override in self._by_server().states.items():
             targets[str(key)] = (override, f"{key.server} in {self._context.region}")
         return [(*targets[key], error) for key, error in errors.items() if key in targets]
 
@@ -522,7 +451,7 @@ class OverrideControl(Component):
         ttls = self._plans.plan.ttls_by_region()
         active = self.overrides.active(now_ms)
         return OverridesStatus(
-            [self._with_progress(override.describe(now_ms, ttls)) for override in active]
+            [self._with_progress(describe_override(one, now_ms, ttls)) for one in active]
         )
 
     def _with_progress(self, override: ActiveOverride) -> ActiveOverride:
@@ -545,7 +474,7 @@ class OverrideControl(Component):
 
     def gauge(self, put: Callable[..., None]) -> None:
         now_ms = self._context.now_ms()
-        actions = [override.action for override in self.overrides.states(now_ms)]
-        for action in STATES:
+        actions = [action_of(override) for override in self.overrides.states(now_ms)]
+        for action in ("drain", "up", "down"):
             put("gslb_overrides", actions.count(action), action=action)
         put("gslb_overrides", len(self.overrides.weights(now_ms)), action="weight")

@@ -4,10 +4,31 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
+from typing import NamedTuple, TypeVar
 
-from gslb.health.overrides import STATES, Override, OverrideIndex, Overrides
-from gslb.model import Factor, Plan, RegionStatus, ServerKey, service_key
+from gslb.health.overrides import (
+    Hold,
+    Override,
+    OverrideIndex,
+    Overrides,
+    StateOverride,
+    Weight,
+    requested_state,
+    session_share,
+    states_in,
+    weights_in,
+)
+from gslb.model import Factor, Plan, RegionStatus, ServerKey, State, service_key
 from gslb.model.steering import ClaimReadiness, Claims, RegionClaim
+
+_Kind = TypeVar("_Kind", bound=Override)
+
+
+class ServerOverrides(NamedTuple):
+    """The overrides that apply to a region node's servers, for those that have one."""
+
+    states: Mapping[ServerKey, StateOverride]
+    weights: Mapping[ServerKey, Weight]
 
 
 def server_keys(plan: Plan) -> list[ServerKey]:
@@ -20,7 +41,7 @@ def server_keys(plan: Plan) -> list[ServerKey]:
 
 def overrides_by_region(
     overrides: Overrides, regions: Iterable[str], now_ms: int
-) -> dict[str, Override]:
+) -> dict[str, StateOverride]:
     """Return the override that sets the state of each region, for those that have one."""
     by_region = {}
     for name in regions:
@@ -30,25 +51,21 @@ def overrides_by_region(
     return by_region
 
 
-def overrides_by_server(
-    active: Collection[Override], region: str, plan: Plan
-) -> dict[ServerKey, Override]:
-    """Return the override that applies to each server of `region`, for those that have one."""
-    if not active:
-        return {}
-    index = OverrideIndex(active)
-    by_server = {}
-    for key in server_keys(plan):
-        override = index.of_server(region, *key)
-        if override is not None:
-            by_server[key] = override
-    return by_server
+def overrides_by_server(active: Collection[Override], region: str, plan: Plan) -> ServerOverrides:
+    """Return the overrides of the servers in the Plan of a node of `region`."""
+    keys = server_keys(plan) if active else []
+
+    def by_server(index: OverrideIndex[_Kind]) -> dict[ServerKey, _Kind]:
+        return {key: override for key in keys if (override := index.of_server(region, *key))}
+
+    states, weights = OverrideIndex(states_in(active)), OverrideIndex(weights_in(active))
+    return ServerOverrides(by_server(states), by_server(weights))
 
 
 def forced_services(overrides: Overrides, plan: Plan, now_ms: int) -> dict[str, RegionStatus]:
     """Return the states that overrides force, by `service@region` as in `Status.services`."""
     # A hold for manual failback is applied later, by `with_holds`.
-    states = (override for override in overrides.states(now_ms) if not override.is_hold)
+    states = (override for override in overrides.states(now_ms) if not isinstance(override, Hold))
     active = [override for override in states if override.parsed_target.service]
     if not active:
         return {}  # this runs four times a second, and there may be thousands of pairs
@@ -61,12 +78,12 @@ def forced_services(overrides: Overrides, plan: Plan, now_ms: int) -> dict[str, 
             override, *others = [index.latest(service_key(name, region.name)) for name in names]
             if override is not None and None not in others:
                 reason = f"an override forces it for {service.name}: {override.text}"
-                status = RegionStatus(STATES[override.action], reason, forced=True)
+                status = RegionStatus(requested_state(override), reason, forced=True)
                 statuses[service_key(service.name, region.name)] = status
     return statuses
 
 
-def weight_factors(weights: Iterable[Override], plan: Plan) -> dict[str, Factor]:
+def weight_factors(weights: Iterable[Weight], plan: Plan) -> dict[str, Factor]:
     """Return the weights that overrides set, by region and by `service@region`."""
     weights = [override for override in weights if not override.parsed_target.pool]
     if not weights:
@@ -78,15 +95,15 @@ def weight_factors(weights: Iterable[Override], plan: Plan) -> dict[str, Factor]
         for region in service.regions
     )
     return {
-        key: Factor(override.weight, override.text)
+        key: Factor(override.factor, override.text)
         for key in (*plan.regions, *pairs)
-        if (override := index.latest(key)) is not None and override.weight is not None
+        if (override := index.latest(key)) is not None
     }
 
 
 def apply_to_claims(
-    states: Iterable[Override],
-    weights: Iterable[Override],
+    states: Iterable[StateOverride],
+    weights: Iterable[Weight],
     plan: Plan,
     claims: Mapping[str, Claims],
 ) -> dict[str, Claims]:
@@ -94,7 +111,7 @@ def apply_to_claims(
     state_index = OverrideIndex(states)
     weight_index = OverrideIndex(weights)
 
-    def for_name(index: OverrideIndex, name: str, region: str) -> Override | None:
+    def for_name(index: OverrideIndex[_Kind], name: str, region: str) -> _Kind | None:
         override = index.latest(service_key(name, region))
         if override is None or override is index.latest(service_key(plan.service_of(name), region)):
             return None
@@ -105,14 +122,14 @@ def apply_to_claims(
         if "*" not in name and name in plan.services:
             override = state_index.latest(service_key(name, claim.region))
         # A drain keeps a region as the last choice, which it must not become without endpoints.
-        if override and (override.action != "drain" or claim.readiness is not ClaimReadiness.NONE):
-            state = STATES[override.action]
-            reason = f"an override sets it to {state.value} for this name: {override.text}"
-            claim = RegionClaim(claim.region, reason=reason, forced=state)
-        override = for_name(weight_index, name, claim.region)
-        if override is not None and override.weight is not None:
-            reason = f"an override gives it {override.weight:.0%} of its clients: {override.text}"
-            claim = claim._replace(weight=override.weight, reason=claim.reason or reason)
+        if override is not None:
+            state = requested_state(override)
+            if state is not State.DRAINING or claim.readiness is not ClaimReadiness.NONE:
+                reason = f"an override sets it to {state.value} for this name: {override.text}"
+                claim = RegionClaim(claim.region, reason=reason, forced=state)
+        if weight := for_name(weight_index, name, claim.region):
+            reason = f"an override gives it {weight.factor:.0%} of its clients: {weight.text}"
+            claim = claim._replace(weight=weight.factor, reason=claim.reason or reason)
         return claim
 
     return {name: tuple(overridden(name, claim) for claim in each) for name, each in claims.items()}
@@ -122,10 +139,10 @@ def apply_session_shares(
     overrides: Overrides, plan: Plan, regions: Mapping[str, RegionStatus], now_ms: int
 ) -> Mapping[str, RegionStatus]:
     """Return `regions` with the share of its sessions that each draining region still serves."""
-    if all(override.session_share(now_ms) == 1.0 for override in overrides.states(now_ms)):
+    if all(session_share(override, now_ms) == 1.0 for override in overrides.states(now_ms)):
         return regions
     shares = {
-        name: override.session_share(now_ms)
+        name: session_share(override, now_ms)
         for name, override in overrides_by_region(overrides, plan.regions, now_ms).items()
     }
     return {

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
-from gslb.health.overrides import FAILBACK, Overrides
+from gslb.health.overrides import STATE_SLOT, DelayedFailback, Overrides
 from gslb.model import OverrideTarget, Plan, service_key
 
 
@@ -28,9 +28,8 @@ def failback_drains(
     for target, delay_s in _failback_delays(recovered, plan).items():
         if not delay_s or math.isinf(delay_s):
             continue
-        existing = overrides.entries.get((target, False))
-        is_kept = existing is not None and (existing.author != FAILBACK or existing.is_hold)
-        if existing is not None and is_kept and existing.is_active(now_ms):
+        existing = overrides.entries.get((target, STATE_SLOT))
+        if existing and existing.is_active(now_ms) and not isinstance(existing, DelayedFailback):
             continue
         yield target, now_ms + int(delay_s * 1000)
 

@@ -47,6 +47,7 @@ from gslb.control.overrides.problems import (
     partly_served,
 )
 from gslb.control.plans.component import Plans
+from gslb.health.overrides import Hold
 from gslb.health.regions.region_reports import FRESH_S, VIEW
 from gslb.health.regions.region_view import RegionHealth
 from gslb.health.services.service_view import ServiceHealth
@@ -354,8 +355,7 @@ class FailbackMonitor(Component):
 
     def _settle_own_holds(self, status: Status, now: float) -> None:
         """Share or withdraw the drains that only this edge has, as soon as it can tell."""
-        active = self._overrides.overrides.states(self._context.now_ms())
-        holds = {hold.target: hold for hold in active if hold.is_unconfirmed}
+        holds = self._unconfirmed_holds()
         self._unproven = {key: loss for key, loss in self._unproven.items() if key in holds}
         for hold in holds.values():
             target = OverrideTarget.parse(hold.target)
@@ -377,6 +377,10 @@ class FailbackMonitor(Component):
                 confirmed = is_confirmed(began_ms, witnesses, is_over=is_over)
             if confirmed is not None:
                 self._overrides.settle_hold(hold, is_confirmed=confirmed)
+
+    def _unconfirmed_holds(self) -> dict[str, Hold]:
+        active = self._overrides.overrides.active(self._context.now_ms())
+        return {one.target: one for one in active if isinstance(one, Hold) and not one.is_confirmed}
 
     def _is_seen_by_others(self, target: OverrideTarget) -> bool:
         """Whether another node sees a loss now. After a flapping, it may have begun long ago."""
@@ -403,9 +407,8 @@ class FailbackMonitor(Component):
         return kept
 
     def report(self) -> Mapping[str, object]:
-        active = self._overrides.overrides.states(self._context.now_ms())
         report: dict[str, object] = {}
-        if self._services and not any(override.is_unconfirmed for override in active):
+        if self._services and not self._unconfirmed_holds():
             report[HEALTH_CHANGED.name] = self._changed_ms
         if self._serving.failovers_in_s:
             report[FAILOVERS.name] = dict(islice(self._serving.failovers_in_s.items(), FAILING_MAX))

@@ -19,7 +19,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import Override
+from gslb.health.overrides import Override, action_of
 
 
 def leased(wanted: Override, sequence: int, current: Override | None, now_ms: int) -> Override:
@@ -44,7 +44,7 @@ def leased(wanted: Override, sequence: int, current: Override | None, now_ms: in
     if current.lease_id != wanted.lease_id:
         if current.is_active(now_ms):
             raise _conflict(
-                f"an override is active: {current.action} {current.target} by {current.author}"
+                f"an override is active: {action_of(current)} {current.target} by {current.author}"
             )
         if sequence:
             raise _conflict(f"the override of {current.target} was removed by {current.author}")
@@ -62,7 +62,7 @@ def is_renewal(new: Override, old: Override | None) -> bool:
     """Return whether an entry only extends the lease that it replaces."""
     if old is None or new.lease_id is None:
         return False
-    return new.lease_id == old.lease_id and new.action == old.action
+    return new.lease_id == old.lease_id and action_of(new) == action_of(old)
 
 
 def _conflict(message: str) -> ChangeRefused:

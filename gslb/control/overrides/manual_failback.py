@@ -24,7 +24,18 @@ from itertools import product
 from typing import NamedTuple
 
 from gslb.control.overrides.failover_delay import FailureTimer, with_clients_kept
-from gslb.health.overrides import STATES, Override, OverrideIndex
+from gslb.health.overrides import (
+    Drain,
+    ForceDown,
+    Hold,
+    Override,
+    OverrideIndex,
+    StateOverride,
+    Weight,
+    requested_state,
+    states_in,
+    weights_in,
+)
 from gslb.model import (
     Candidate,
     Client,
@@ -75,16 +86,16 @@ class HoldIndex:
     """Finds the override that holds a region, among all active ones."""
 
     def __init__(self, active: Sequence[Override]) -> None:
-        self._states = OverrideIndex(one for one in active if one.action in STATES)
-        self._weights = OverrideIndex(one for one in active if one.weight is not None)
+        self._states = OverrideIndex(states_in(active))
+        self._weights = OverrideIndex(weights_in(active))
 
-    def of(self, service: str, region: str) -> Override | None:
+    def of(self, service: str, region: str) -> StateOverride | Weight | None:
         """Return the override that moves all clients of a service out of a region, if any."""
         override = self._states.of_service(service, region)
-        if override is not None and override.action != "up":
+        if override is not None and requested_state(override) is not State.UP:
             return override
         weights = map(self._weights.latest, (service_key(service, region), region))
-        return next((one for one in weights if one is not None and not one.weight), None)
+        return next((one for one in weights if one is not None and not one.percent), None)
 
 
 def held_regions(
@@ -104,8 +115,10 @@ def held_regions(
             if override is None or not service.has_manual_failback_in(region.name):
                 continue
             # A standby with the weight 0 is still the last resort.
-            if override.weight is None or region.name in usual_regions(service, held=()):
-                stamps[region.name] = override.hold_stamp or override.stamp
+            if isinstance(override, Weight) and region.name not in usual_regions(service, held=()):
+                continue
+            taken_over = override.hold_stamp if isinstance(override, Drain | ForceDown) else None
+            stamps[region.name] = taken_over or override.stamp
         if stamps:
             held[service.name] = tuple(sorted(stamps, key=stamps.__getitem__))
 
@@ -138,7 +151,10 @@ def without_sessions(
 
     def keeps_sessions(service: Service, region: str) -> bool:
         holds = (index.of(name, region) for name in service.users or (service.name,))
-        return any(hold is None or hold.sessions_until_ms > hold.since_ms for hold in holds)
+        return any(
+            hold is None or (isinstance(hold, Drain) and hold.sessions_until_ms > hold.since_ms)
+            for hold in holds
+        )
 
     moved = {
         (name, region)
@@ -182,11 +198,11 @@ def with_holds(status: Status, active: Iterable[Override], services: Iterable[Se
 
     Unlike an operator's drain, they don't hide that a region is down, because that must still page.
     """
-    holds = {override.target: override for override in active if override.is_hold}
+    holds = {override.target: override for override in active if isinstance(override, Hold)}
     if not holds:
         return status
 
-    def drained(health: RegionStatus, hold: Override) -> RegionStatus:
+    def drained(health: RegionStatus, hold: Hold) -> RegionStatus:
         if health.state is State.DOWN:
             return replace(health, session_share=0.0)
         reason = f"held for manual failback until `gslb undrain {hold.target}`"

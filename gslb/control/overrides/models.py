@@ -22,15 +22,14 @@ from gslb.common.report_fields import (
 )
 from gslb.control.overrides.server_wait import Condition, WaitProgress
 from gslb.health.overrides import (
-    FORWARD,
     OVERRIDES_MAX,
     PERCENT_MAX,
     TEXT_MAX,
     ActiveOverride,
     LeaseId,
     Override,
+    StoredOverride,
     Target,
-    weight_action,
 )
 from gslb.model.keys import StrictModel, doc
 from gslb.model.units import Duration, DurationRange
@@ -89,13 +88,6 @@ class OverrideRequest(StrictModel):
     has_passed: Annotated[
         bool, doc("with `lease` and `auto`: the sessions that began in other regions stay there")
     ] = False
-
-    @property
-    def full_action(self) -> str:
-        """The action as an Override has it, such as `weight:50`."""
-        if self.action == "forward":
-            return f"{FORWARD}{int(self.percent or 0)}"
-        return weight_action(self.percent) if self.action == "weight" else self.action
 
 
 class ServerWaitQuery(QueryModel):
@@ -243,7 +235,7 @@ WAIT_PROGRESS: ReportField[Mapping[str, WaitProgress]] = declare_field(
 # Other nodes accept a region node's overrides only for its own region: see store/senders.py.
 OVERRIDES: ReportField[tuple[Override, ...]] = declare_field(
     "overrides",
-    Annotated[tuple[Override, ...], Entries(OVERRIDES_MAX * (TOMBSTONES_PER_ENTRY + 1))],
+    Annotated[tuple[StoredOverride, ...], Entries(OVERRIDES_MAX * (TOMBSTONES_PER_ENTRY + 1))],
     default=(),
     from_any_region=False,
 )

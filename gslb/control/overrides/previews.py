@@ -19,6 +19,7 @@ from gslb.control.plans.component import Plans
 from gslb.control.status.client_map import ClientGroup, moved, shares_by_region
 from gslb.control.status.client_map_api import ClientMap
 from gslb.control.status.component import ClusterMonitor
+from gslb.health.overrides import FORWARD, weight_action
 from gslb.model import OverrideTarget, service_key
 from gslb.model.keys import doc
 
@@ -74,7 +75,11 @@ class OverridePreviews:
 
         `target` and `violation` are the results of OverrideApi.check.
         """
-        action = change.full_action
+        action: str = change.action
+        if action == "weight":
+            action = weight_action(change.percent)
+        elif action == "forward":
+            action = f"{FORWARD}{int(change.percent or 0)}"
         preview = OverridePreview(
             target=str(target), action=action, allowed=not violation, violation=violation or ""
         )

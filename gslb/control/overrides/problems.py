@@ -9,12 +9,20 @@ from datetime import UTC, datetime
 from gslb.common.text import quoted, some_names
 from gslb.control.overrides.manual_failback import HoldIndex
 from gslb.control.overrides.models import LostPool
-from gslb.health.overrides import FAILBACK, Override
+from gslb.health.overrides import (
+    ForceUp,
+    Hold,
+    Override,
+    StateOverride,
+    Weight,
+    is_automatic,
+    requested_state,
+)
 from gslb.model import Service, State, Status, service_key
 from gslb.model.problems import Aspect, Problem, Subject
 
 FORGOTTEN_AFTER_S = 86_400
-_EFFECTS = {"drain": "is drained", "up": "is forced up", "down": "is forced down"}
+_EFFECTS = {State.DRAINING: "is drained", State.UP: "is forced up", State.DOWN: "is forced down"}
 # Another edge's hold can arrive before this edge sees the failure that has caused it.
 HOLD_SETTLED_MS = 10_000
 
@@ -34,11 +42,18 @@ def forgotten_overrides(
     reasons: dict[str, list[str]] = {}
     descriptions: dict[str, list[str]] = {}
     for override in active:
-        if override.expires_ms or override.author == FAILBACK or override.weight == 1.0:
+        if override.expires_ms or is_automatic(override):
+            continue
+        if isinstance(override, StateOverride):
+            effect = _EFFECTS[requested_state(override)]
+        elif isinstance(override, Weight) and override.factor != 1.0:
+            effect = f"has weight {override.percent:g} %"
+        else:
             continue
         age_s = (now_ms - override.since_ms) / 1000
         if age_s >= FORGOTTEN_AFTER_S:
-            description = _describe(override, _format_date(unix_s - age_s, unix_s))
+            by = f", by {quoted(override.author)}" if override.author else ""
+            description = f"{effect} since {_format_date(unix_s - age_s, unix_s)}{by}"
             descriptions.setdefault(override.target, []).append(description)
             if override.reason:
                 reasons.setdefault(override.target, []).append(quoted(override.reason))
@@ -46,14 +61,6 @@ def forgotten_overrides(
         subject = Subject.of_target(target, aspect=Aspect.FORGOTTEN)
         headline = f"{target} {', and '.join(texts)}"
         yield Problem("override_stale", subject, headline, tuple(reasons.get(target, ())))
-
-
-def _describe(override: Override, since: str) -> str:
-    effect = _EFFECTS.get(override.action) or f"has weight {100 * (override.weight or 0):g} %"
-    text = f"{effect} since {since}"
-    if override.author:
-        text += f", by {quoted(override.author)}"
-    return text
 
 
 def _format_date(then_s: float, now_s: float) -> str:
@@ -72,7 +79,7 @@ def forced_up(failing: Iterable[tuple[Override, str, str]]) -> Iterator[Problem]
     """
     by_target: dict[str, tuple[Override, dict[str, str]]] = {}
     for override, name, error in failing:
-        if override.action == "up":
+        if isinstance(override, ForceUp):
             _, errors = by_target.setdefault(override.target, (override, {}))
             errors[name] = error
     for target, (override, errors) in by_target.items():
@@ -87,12 +94,14 @@ def forced_up(failing: Iterable[tuple[Override, str, str]]) -> Iterator[Problem]
         yield Problem("override_stale", Subject.of_target(target), headline, (error,))
 
 
-def new_holds(active: Sequence[Override]) -> Iterator[Problem]:
+def new_holds(active: Sequence[StateOverride]) -> Iterator[Problem]:
     """Page once for each region with holds, until an operator removes or takes over the drain."""
-    drained = {one.target for one in active if one.author != FAILBACK and one.action != "up"}
+    drained = {
+        one.target for one in active if not is_automatic(one) and not isinstance(one, ForceUp)
+    }
     by_region: dict[str, list[str]] = {}
     for hold in active:
-        if hold.is_hold and hold.parsed_target.region not in drained:
+        if isinstance(hold, Hold) and hold.parsed_target.region not in drained:
             by_region.setdefault(hold.parsed_target.region, []).append(hold.target)
     for region, targets in by_region.items():
         target = shlex.quote(targets[0]) if len(targets) == 1 else region
@@ -130,8 +139,8 @@ def failback_pending(active: Iterable[Override], status: Status, now_ms: int) ->
     """Report what has recovered, and stays drained until an operator ends the drain."""
     for override in active:
         health = status.of(override.parsed_target.service, override.parsed_target.region)
-        is_settled = now_ms - override.since_ms >= HOLD_SETTLED_MS
-        if override.is_hold and is_settled and (health is None or health.state is not State.DOWN):
+        is_settled = isinstance(override, Hold) and now_ms - override.since_ms >= HOLD_SETTLED_MS
+        if is_settled and (health is None or health.state is not State.DOWN):
             subject = Subject.of_target(override.target, aspect=Aspect.FAILBACK)
             headline = f"{override.target} passes its checks, but is held for manual failback"
             remedy = "undrain it only when its data is up to date"
@@ -158,9 +167,9 @@ def only_held_left(
                 override = index.of(service.name, name)
                 if override is not None:
                     affected.setdefault(override, []).append(service.name)
-    for override, names in affected.items():
-        target = override.target
-        removal = "undrain {}" if override.weight is None else "override weight {} auto"
+    for hold, names in affected.items():
+        target = hold.target
+        removal = "override weight {} auto" if isinstance(hold, Weight) else "undrain {}"
         headline = f"All regions of {some_names(names)} are down or held for manual failback"
         details = (
             "clients stay with the one that served last",

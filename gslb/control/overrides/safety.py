@@ -10,9 +10,10 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from gslb.common.text import some_names
-from gslb.errors import ChangeRefused
+from gslb.control.overrides.models import OverrideRequest
+from gslb.control.overrides.requests import apply_request
 from gslb.health.overrides import (
-    WEIGHT,
+    Drain,
     ExclusionReason,
     Exclusions,
     Override,
@@ -26,8 +27,6 @@ from gslb.model import Leadership, OverrideTarget, Plan, State, Status
 from gslb.model.identifiers import region_of_node
 from gslb.model.steering import ClaimReadiness, Claims, RegionClaim, Service
 from gslb.steering.restrictions import fenced_groups, follows_leader
-
-_EXCLUDING_ACTIONS = frozenset({"drain", "down", f"{WEIGHT}0"})  # actions that stop new clients
 
 
 @dataclass(frozen=True)
@@ -54,7 +53,7 @@ class SafetyCheck:
     current: Overrides
     now_ms: int
 
-    def violation(self, target: OverrideTarget, action: str) -> str | None:
+    def violation(self, request: OverrideRequest) -> str | None:
         """Return the message of the first rule that this override would break, if any.
 
         Overrides of servers never break one.
@@ -62,20 +61,22 @@ class SafetyCheck:
         Raises:
             ChangeRefused: There are too many overrides to add this one.
         """
-        if target.pool or action not in _EXCLUDING_ACTIONS:
+        target, action = OverrideTarget.parse(request.target), request.action
+        if target.pool or not (
+            action in {"drain", "down"} or (action, request.percent) == ("weight", 0)
+        ):
             return None
         if action == "drain":
             claims = self._claims_against_drain(target)
             if len(claims) < len(self.status.claims):
                 narrowed = replace(self, status=replace(self.status, claims=claims))
-                return narrowed.violation(target, action)
+                return narrowed.violation(request)
 
         overrides = Overrides("probe")
         overrides.merge(self.current.rows(), self.now_ms)
-        try:
-            overrides.set(str(target), action, reason="", author="", now_ms=self.now_ms)
-        except ValueError as error:
-            raise ChangeRefused(str(error), 409, "target") from None
+        apply_request(
+            overrides, request.model_copy(update={"lease": None, "duration": None}), self.now_ms
+        )
         proposed = Exclusions(overrides, self.now_ms)
         services = list(self._protected_services())
         return (
@@ -244,7 +245,7 @@ def last_node_violation(
         reports: Those of its region's nodes.
         active: The overrides. The reports may not show the latest ones yet.
     """
-    drained = {node, *(override.target for override in active if override.action == "drain")}
+    drained = {node, *(override.target for override in active if isinstance(override, Drain))}
     after = {name: replace(one, is_drained=name in drained) for name, one in reports.items()}
     if serving_nodes(after) - drained:
         return None

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from gslb.control.overrides.effects import server_keys
 from gslb.control.overrides.models import OverrideRequest
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import NODE_ACTIONS, WEIGHT, Override, matches, parse_target
+from gslb.health.overrides import Override, action_of, matches, parse_target
 from gslb.model import OverrideTarget, Plan, service_key
 from gslb.model.identifiers import region_of_node
 from gslb.model.steering import Claims
@@ -61,13 +61,14 @@ class OverrideValidator:
         _check_lease(change)
         if change.action == "forward":
             self._check_forward(change)
-        if change.full_action.endswith("auto") and not change.lease:
+        is_removal = change.action == "auto" or (change.action, change.percent) == ("weight", None)
+        if is_removal and not change.lease:
             self._check_removal(target)
         elif str(target) in self.nodes:
             self._check_node(target, change)
         else:
             self._check_exists(target)
-            _check_weight(target, change.full_action)
+            _check_weight(target, change)
         _check_sessions_until(target, change)
         return target
 
@@ -95,7 +96,7 @@ class OverrideValidator:
                 "node another --node-id"
             )
             raise ChangeRefused(message, 400, "target")
-        if change.action not in NODE_ACTIONS:
+        if change.action not in {"drain", "up"}:
             raise ChangeRefused(f"{target} is a node: drain it, or force it up", 400, "action")
 
     def _check_exists(self, target: OverrideTarget) -> None:
@@ -154,7 +155,7 @@ class OverrideValidator:
         if text in self.nodes or any(override.target == text for override in self.active):
             return
         overlapping = [
-            f"{override.action} {override.target}"
+            f"{action_of(override)} {override.target}"
             for override in self.active
             if matches(override.target, text) or matches(text, override.target)
         ]
@@ -175,15 +176,15 @@ def _check_lease(change: OverrideRequest) -> None:
         raise ChangeRefused(message, 400, "lease")
 
 
-def _check_weight(target: OverrideTarget, action: str) -> None:
-    if action.startswith(WEIGHT) and not target.pool and float(action.removeprefix(WEIGHT)) > 100:
+def _check_weight(target: OverrideTarget, change: OverrideRequest) -> None:
+    if change.action == "weight" and not target.pool and (change.percent or 0) > 100:
         raise ChangeRefused("a region can have no more than 100% of its clients", 400, "action")
 
 
 def _check_sessions_until(target: OverrideTarget, change: OverrideRequest) -> None:
     if change.sessions_until is None:
         return
-    if change.full_action != "drain" or target.pool or target.service:
+    if change.action != "drain" or target.pool or target.service:
         message = (
             "only the drain of a whole region sends its sessions elsewhere; "
             "a server that drains keeps them"

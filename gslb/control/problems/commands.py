@@ -14,7 +14,7 @@ from gslb.config.schema.alerts import traits_of
 from gslb.config.schema.config import Config
 from gslb.control.problems.merge import ClusterProblem, SuggestedOverride
 from gslb.control.problems.stays import StayNote
-from gslb.health.overrides import Override
+from gslb.health.overrides import ForceUp, Override, Weight
 from gslb.model.identifiers import NodeId
 from gslb.model.problems import ProblemState
 
@@ -65,10 +65,10 @@ class CommandBuilder:
         if problem.rule == "override_stale":
             overrides = [override for override in self.overrides if override.target == target]
             if problem.subject.aspect is None:  # it is forced up
-                overrides = [override for override in overrides if override.action == "up"]
+                overrides = [override for override in overrides if isinstance(override, ForceUp)]
             else:
                 overrides = [override for override in overrides if not override.expires_ms]
-            if any(override.weight is None for override in overrides):
+            if not all(isinstance(override, Weight) for override in overrides):
                 return SuggestedOverride(target, "auto")
             if overrides:
                 return SuggestedOverride(target, "weight:auto")

@@ -40,7 +40,7 @@ from gslb.control.rollout.reload_api import describe_changes
 from gslb.control.rollout.route_changes import closed_ports, early_removals, region_changes
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import Overrides
+from gslb.health.overrides import Hold, Overrides
 from gslb.model.findings import ConfigFinding, unaccepted
 from gslb.model.identifiers import NodeId
 from gslb.runtime.component import Component
@@ -144,7 +144,7 @@ class RolloutApi(Component):
             regions=sorted(config.balancers),
             has_redis=bool(self._context.config.state.redis),
             is_starting=self._rollout.is_starting,
-            holds=sorted(override.target for override in overrides if override.is_hold),
+            holds=sorted(one.target for one in overrides if isinstance(one, Hold)),
         )
 
     async def _read(self, request: web.Request, *, is_preview: bool) -> Revision:

@@ -41,7 +41,7 @@ from gslb.control.status.impact import describe_spillovers, impact_for_alerts
 from gslb.control.status.models import OVERRIDDEN_HEALTH, QUERY_RATE, TargetHealth
 from gslb.control.status.traffic_flows import spillovers
 from gslb.control.traffic.models import TRAFFIC
-from gslb.health.overrides import Override, Overrides
+from gslb.health.overrides import ForceUp, Hold, Override, Overrides, action_of
 from gslb.health.regions.quorum import SelfReportState
 from gslb.health.regions.region_reports import REGION_STATE
 from gslb.health.regions.serving import SERVING, fresh_reports, node_conditions
@@ -159,7 +159,7 @@ class ClusterMonitor(Component):
         unix_s = self._context.unix_s
         return ClusterOverride(
             target=override.target,
-            action=override.action,
+            action=action_of(override),
             author=quoted(override.author),
             reason=quoted(override.reason),
             since_unix_s=unix_s(min(override.since_ms, now_ms)),
@@ -244,17 +244,13 @@ class ClusterMonitor(Component):
         for name in plan.regions:
             default = State.UP if name == self._context.region else State.UNKNOWN
             override = self._overrides.of_region(name, self._context.now_ms())
-            if (
-                override is not None
-                and override.is_hold
-                and health.evaluated.get(name) is State.DOWN
-            ):
+            if isinstance(override, Hold) and health.evaluated.get(name) is State.DOWN:
                 override = None  # the outage is what matters
             # While all regions fail at once, steering keeps states that the checks contradict.
             is_kept = health.isolated or name in health.mass_failure.in_grace_period
             if override is None and not is_kept:
                 state = health.evaluated.get(name, default)
-            elif override is None or override.action == "up":
+            elif override is None or isinstance(override, ForceUp):
                 state, _ = self._by_health(name) or (default, "")
             else:
                 state = State.DRAINING

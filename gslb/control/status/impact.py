@@ -42,7 +42,6 @@ from gslb.control.status.cluster_facts import ClusterFacts
 from gslb.control.status.cluster_responses import ClientImpact, ClusterServiceErrors, ImpactLevel
 from gslb.control.status.traffic_flows import TrafficFlow, spillovers
 from gslb.control.traffic.models import REPORTED_S, FailingService, TrafficReport
-from gslb.health.overrides import PAUSE
 from gslb.model import Service, State, WhenAllDown
 from gslb.model.identifiers import OverrideTarget, region_of_node, service_key
 from gslb.model.problems import ProblemState, Subject
@@ -342,7 +341,7 @@ def _waiting(facts: ClusterFacts, more_than: float) -> ClientImpact | None:
     regions = {region for region, row in rows if row.service == service}
     starts = [row.since_unix_s for _, row in rows if row.service == service]
     is_paused = any(
-        override.action == PAUSE and OverrideTarget.parse(override.target).service == service
+        override.action == "pause" and OverrideTarget.parse(override.target).service == service
         for override in facts.overrides
     )
     has_primary = facts.has_primary_pools or any(

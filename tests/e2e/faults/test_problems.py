@@ -27,6 +27,7 @@ from gslb.tools.demo.clients import get
 from tests.lab.chaos.hosts import ADDRESSES, Hosts
 from tests.support.clusters.constants import constants_environment
 from tests.support.clusters.sandbox import until
+from tests.support.control.overrides import set_override
 from tests.support.hosts.network import ip
 from tests.support.tls.certificates import Authority
 
@@ -197,8 +198,10 @@ class Cluster(Hosts):
         """Orders of the day before yesterday, as edge-1 has them on its disk."""
         clock, made = NodeClock(), Overrides("edge-1")
         then_ms = clock.now_ms() - 2 * DAY_MS
-        made.set("us-east/shop/shop-2", "drain", reason="new disks", author="ada", now_ms=then_ms)
-        made.set("ap-south", "weight:10", reason="canary", author="ada", now_ms=then_ms)
+        set_override(
+            made, "us-east/shop/shop-2", "drain", reason="new disks", author="ada", now_ms=then_ms
+        )
+        set_override(made, "ap-south", "weight:10", reason="canary", author="ada", now_ms=then_ms)
         directory = StateDirectory(self.disk.parent, "edge-1")
         directory.save("overrides", {"overrides": made.rows(), **clock.mark()})
         assert "overrides" not in directory.unsaved

@@ -195,7 +195,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "overrides": [
             {
                 "target": region,
-                "action": "drain",
+                "kind": "drain",
                 "reason": "new disks",
                 "author": "ada",
                 "stamp": stamp,

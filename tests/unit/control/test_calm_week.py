@@ -55,6 +55,7 @@ from gslb.model import (
 )
 from tests.support.clocks.manual_clock import ManualClock
 from tests.support.control.members import hear
+from tests.support.control.overrides import set_override
 from tests.support.health.votes import hear_votes
 
 STEP = 10
@@ -399,7 +400,8 @@ class Shop:
         self.clock.now += STEP
         self.at = at
         if at in {DRAIN, DRAIN + HOUR}:
-            self.orders.set(
+            set_override(
+                self.orders,
                 "us-east",
                 "drain" if at == DRAIN else "auto",
                 reason="disks",

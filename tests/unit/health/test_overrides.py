@@ -1,26 +1,33 @@
 """Overrides: the newest for each target wins on every node, despite clock skew and reordering."""
 
+import math
 import random
-from dataclasses import replace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gslb.common.json_documents import to_json
 from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
 from gslb.common.patterns import WILDCARDS_MAX
 from gslb.health.overrides import (
     OVERRIDES_MAX,
-    STATES,
     Exclusions,
+    ForceUp,
+    Hold,
     OverrideIndex,
     Overrides,
     SafetyRule,
+    action_of,
+    describe_override,
     latest_match,
     parse_target,
+    session_share,
+    sessions_end_in_s,
     violated_rule,
 )
 from gslb.model import State
+from tests.support.control.overrides import set_override
 
 NOW = 1_800_000_000_000
 
@@ -28,7 +35,7 @@ NOW = 1_800_000_000_000
 def with_override(target="eu", action="drain", now=NOW, node="a", **options):
     """A node that was told this."""
     overrides = Overrides(node)
-    overrides.set(target, action, reason="x", author="me", now_ms=now, **options)
+    set_override(overrides, target, action, reason="x", author="me", now_ms=now, **options)
     return overrides
 
 
@@ -109,7 +116,7 @@ def test_the_most_wildcards_that_are_taken_are_matched_without_going_back():
 def test_a_target_with_too_many_wildcards_is_refused(target):
     overrides = Overrides("a")
     with pytest.raises(ValueError, match=f"more than {WILDCARDS_MAX} wildcards"):
-        overrides.set(target, "drain", reason="", author="", now_ms=NOW)
+        set_override(overrides, target, "drain", now_ms=NOW)
     assert overrides.rows() == []
 
 
@@ -126,26 +133,25 @@ def test_too_many_wildcards_of_another_node_are_refused_and_the_rest_is_taken():
 def test_server_override_takes_precedence_over_pool_override():
     overrides = with_override("eu/web")
     # said later, though its clock says earlier
-    overrides.set("eu/web/a", "up", reason="", author="", now_ms=NOW - 50)
-    assert OverrideIndex(overrides.states(NOW)).of_server("eu", "web", "a").action == "up"
-    assert OverrideIndex(overrides.states(NOW)).of_server("eu", "web", "b").action == "drain"
+    set_override(overrides, "eu/web/a", "up", now_ms=NOW - 50)
+    assert OverrideIndex(overrides.states(NOW)).of_server("eu", "web", "a").kind == "up"
+    assert OverrideIndex(overrides.states(NOW)).of_server("eu", "web", "b").kind == "drain"
 
 
 def test_the_newest_of_several_that_match_counts():
     overrides = with_override("eu-*")
-    overrides.set("eu-west", "up", reason="", author="", now_ms=NOW)
-    assert overrides.of_region("eu-west", NOW).action == "up"
-    overrides.set("*", "down", reason="", author="", now_ms=NOW)
-    assert overrides.of_region("eu-west", NOW).action == "down"
-    overrides.set("*", "auto", reason="", author="", now_ms=NOW)
-    assert overrides.of_region("eu-west", NOW).action == "up"
+    set_override(overrides, "eu-west", "up", now_ms=NOW)
+    assert overrides.of_region("eu-west", NOW).kind == "up"
+    set_override(overrides, "*", "down", now_ms=NOW)
+    assert overrides.of_region("eu-west", NOW).kind == "down"
+    set_override(overrides, "*", "auto", now_ms=NOW)
+    assert overrides.of_region("eu-west", NOW).kind == "up"
 
 
 def test_override_ends_exactly_at_its_expiry():
     overrides = with_override(expires_ms=NOW + 1000)
     assert overrides.of_region("eu", NOW + 999)
     assert overrides.of_region("eu", NOW + 1000) is None
-    assert STATES["drain"] is State.DRAINING
 
 
 @pytest.mark.parametrize(
@@ -166,7 +172,7 @@ def test_override_ends_exactly_at_its_expiry():
 def test_why_a_region_takes_no_new_clients_of_a_service(actions, health, reason):
     overrides = Overrides("a")
     for target, action in actions.items():
-        overrides.set(target, action, reason="", author="", now_ms=NOW)
+        set_override(overrides, target, action, now_ms=NOW)
     assert Exclusions(overrides, NOW).reason("eu", health, "www") == reason
 
 
@@ -178,10 +184,13 @@ def test_an_override_for_all_services_does_not_exclude_the_region_itself():
 def test_a_drain_says_how_long_resolvers_may_still_send_clients():
     drain = with_override("eu-*", expires_ms=NOW + 60_000).active(NOW)[0]
     ttls = {"eu-1": 10.0, "eu-2": 30.0, "us": 300.0}
-    shown = drain.describe(NOW + 5000, ttls)
+    shown = describe_override(drain, NOW + 5000, ttls)
     assert (shown.age_s, shown.ends_in_s, shown.dns_ends_in_s) == (5.0, 55.0, 25.0)
-    assert drain.describe(NOW + 40_000, ttls).dns_ends_in_s == 0.0
-    assert replace(drain, action="up").describe(NOW, ttls).dns_ends_in_s is None
+    assert describe_override(drain, NOW + 40_000, ttls).dns_ends_in_s == 0.0
+    assert (
+        describe_override(ForceUp(target="eu-*", stamp=drain.stamp), NOW, ttls).dns_ends_in_s
+        is None
+    )
 
 
 # Several nodes
@@ -192,7 +201,7 @@ def test_a_drain_says_how_long_resolvers_may_still_send_clients():
         st.tuples(
             st.integers(0, 2),
             st.sampled_from(["eu", "us", "eu/web"]),
-            st.sampled_from([*STATES, "auto"]),
+            st.sampled_from(["drain", "up", "down", "hold", "weight:50", "auto"]),
             st.integers(-200_000, 200_000),
             st.booleans(),
         ),
@@ -203,7 +212,7 @@ def test_a_drain_says_how_long_resolvers_may_still_send_clients():
 def test_all_nodes_come_to_the_same_in_any_order(writes, chance: random.Random):
     nodes = [Overrides(name) for name in "abc"]
     for author, target, action, skew, is_received in writes:
-        nodes[author].set(target, action, reason="", author="", now_ms=NOW + skew)
+        set_override(nodes[author], target, action, now_ms=NOW + skew)
         if is_received:
             nodes[(author + 1) % 3].merge(nodes[author].rows(), NOW)
     for _ in range(2):
@@ -221,9 +230,9 @@ def test_all_nodes_come_to_the_same_in_any_order(writes, chance: random.Random):
 def test_an_override_set_after_another_was_received_wins_despite_clock_skew(first, second):
     first_node = Overrides("a")
     second_node = Overrides("b")
-    first_node.set("eu", "drain", reason="", author="", now_ms=NOW + first)
+    set_override(first_node, "eu", "drain", now_ms=NOW + first)
     assert second_node.merge(first_node.rows(), NOW)
-    second_node.set("eu", "auto", reason="", author="", now_ms=NOW + second)
+    set_override(second_node, "eu", "auto", now_ms=NOW + second)
     assert first_node.merge(second_node.rows(), NOW)
     assert first_node.of_region("eu", NOW) is None
 
@@ -236,7 +245,7 @@ def test_each_node_counts_the_time_that_is_left_on_its_own_clock(ahead_ms):
     second.merge(first.rows(), their_now, NOW)
     assert second.of_region("eu", their_now + 599_999)
     assert second.of_region("eu", their_now + 600_000) is None
-    assert second.of_region("eu", their_now).sessions_end_in_s(their_now) == 300
+    assert sessions_end_in_s(second.of_region("eu", their_now), their_now) == 300
     three = Overrides("c")
     three.merge(second.rows(), NOW, their_now)  # as the first one has it
     assert three.of_region("eu", NOW) == first.of_region("eu", NOW)
@@ -265,7 +274,7 @@ def test_a_cleared_override_is_not_restored_by_a_node_that_missed_the_clearing()
     first = with_override()
     second = Overrides("b")
     second.merge(first.rows(), NOW)
-    first.set("eu", "auto", reason="", author="", now_ms=NOW)
+    set_override(first, "eu", "auto", now_ms=NOW)
     first.merge(second.rows(), NOW)
     assert first.of_region("eu", NOW) is None
 
@@ -275,7 +284,7 @@ def test_a_cleared_override_is_not_restored_by_a_node_that_missed_the_clearing()
     [
         {"target": "a b"},
         {"target": 1},
-        {"action": "explode"},
+        {"kind": "explode"},
         {"reason": 3},
         {"reason": "x" * 1000},
         {"author": None},
@@ -287,7 +296,7 @@ def test_a_cleared_override_is_not_restored_by_a_node_that_missed_the_clearing()
         {"expires_ms": -1},
         {"expires_ms": True},
         {"broke_glass": 1},
-        {"action": ["up"]},
+        {"kind": ["up"]},
     ],
 )
 def test_what_is_no_override_is_refused_and_counted(change):
@@ -301,12 +310,12 @@ def test_what_is_no_override_is_refused_and_counted(change):
 def test_there_is_a_limit_and_tombstones_are_forgotten_in_time():
     overrides = Overrides("a")
     for number in range(OVERRIDES_MAX):
-        overrides.set(f"r{number}", "drain", reason="", author="", now_ms=NOW)
+        set_override(overrides, f"r{number}", "drain", now_ms=NOW)
     with pytest.raises(ValueError, match="remove one first"):
-        overrides.set("one-more", "drain", reason="", author="", now_ms=NOW)
-    overrides.set("r0", "auto", reason="", author="", now_ms=NOW)
+        set_override(overrides, "one-more", "drain", now_ms=NOW)
+    set_override(overrides, "r0", "auto", now_ms=NOW)
     # a removed one takes no room
-    overrides.set("one-more", "drain", reason="", author="", now_ms=NOW)
+    set_override(overrides, "one-more", "drain", now_ms=NOW)
 
 
 def many(target, action, count):
@@ -367,55 +376,40 @@ def test_rules(rule, out, expected):
     assert (expected in violation) if expected else violation is None
 
 
-def test_override_with_action_auto_is_inactive():
-    row = with_override().active(NOW)[0]
-    assert replace(row, action="auto").is_active(NOW) is False
-
-
 # Weights
 
 
 def test_a_weight_holds_beside_a_state_and_each_is_taken_back_by_itself():
     overrides = Overrides("a")
     details = {"reason": "", "author": "ada"}
-    overrides.set("eu", "drain", now_ms=1, **details)
-    overrides.set("eu", "weight:25", now_ms=2, **details)
-    assert [override.weight for override in overrides.weights(3)] == [0.25]
-    assert overrides.of_region("eu", 3).action == "drain"
-    overrides.set("eu", "weight:auto", now_ms=4, **details)
+    set_override(overrides, "eu", "drain", now_ms=1, **details)
+    set_override(overrides, "eu", "weight:25", now_ms=2, **details)
+    assert [override.factor for override in overrides.weights(3)] == [0.25]
+    assert overrides.of_region("eu", 3).kind == "drain"
+    set_override(overrides, "eu", "weight:auto", now_ms=4, **details)
     assert overrides.weights(5) == []
-    assert overrides.of_region("eu", 5).action == "drain"
-    overrides.set("eu", "weight:50", now_ms=6, **details)
-    overrides.set("eu", "auto", now_ms=7, **details)
+    assert overrides.of_region("eu", 5).kind == "drain"
+    set_override(overrides, "eu", "weight:50", now_ms=6, **details)
+    set_override(overrides, "eu", "auto", now_ms=7, **details)
     assert overrides.of_region("eu", 8) is None
-    assert [override.weight for override in overrides.weights(8)] == [0.5]
+    assert [override.factor for override in overrides.weights(8)] == [0.5]
 
 
 def test_weights_are_propagated_and_the_newest_counts():
     first = Overrides("a")
     second = Overrides("b")
-    first.set("eu/web/*", "weight:50", reason="", author="ada", now_ms=1)
+    set_override(first, "eu/web/*", "weight:50", author="ada", now_ms=1)
     assert second.merge(first.rows(), 2)
-    second.set("eu/web/*", "weight:0", reason="", author="bob", now_ms=1)
+    set_override(second, "eu/web/*", "weight:0", author="bob", now_ms=1)
     assert first.merge(second.rows(), 3)
-    assert latest_match(first.weights(4), "eu/web/web-1").weight == 0.0
+    assert latest_match(first.weights(4), "eu/web/web-1").factor == 0.0
 
 
-@pytest.mark.parametrize(
-    "action",
-    ["weight:", "weight:-1", "weight:1001", "weight:x", "weight:1e3", "weight:50%", "weight"],
-)
-def test_what_is_no_weight_is_refused(action):
+@pytest.mark.parametrize("percent", [None, -1, 1001, "50", True, math.nan])
+def test_what_is_no_weight_is_refused(percent):
     overrides = Overrides("a")
-    row = {
-        "target": "eu",
-        "action": action,
-        "reason": "",
-        "author": "x",
-        "stamp": [1, 0, "b"],
-        "expires_ms": 0,
-        "broke_glass": False,
-    }
+    (row,) = with_override(action="weight:50").rows()
+    row["percent"] = percent
     assert not overrides.merge([row], 2)
     assert overrides.refused == 1
 
@@ -429,19 +423,19 @@ def test_sessions_leave_in_the_last_quarter_and_all_nodes_know_when():
     other.merge([row], NOW)
     drain = other.of_region("eu", NOW)
     shares = {
-        left_s: drain.session_share(NOW + 1000 * (80 - left_s))
+        left_s: session_share(drain, NOW + 1000 * (80 - left_s))
         for left_s in (80, 21, 20, 10, 1, 0, -1)
     }
     assert shares == {80: 1.0, 21: 1.0, 20: 1.0, 10: 0.5, 1: 0.05, 0: 0.0, -1: 0.0}
-    assert [drain.sessions_end_in_s(NOW + ms) for ms in (0, 90_000)] == [80.0, 0.0]
+    assert [sessions_end_in_s(drain, NOW + ms) for ms in (0, 90_000)] == [80.0, 0.0]
 
 
 def test_sessions_leave_in_time_after_an_override_of_a_clock_that_is_years_ahead():
     overrides = Overrides("a")
     overrides.merge(with_override("us", now=NOW + 10**11, node="b").rows(), NOW)
-    overrides.set("eu", "drain", reason="", author="", now_ms=NOW, sessions_until_ms=NOW + 1000)
+    set_override(overrides, "eu", "drain", now_ms=NOW, sessions_until_ms=NOW + 1000)
     drain = overrides.of_region("eu", NOW)
-    assert [drain.session_share(NOW + ms) for ms in (0, 749, 999, 1000, 10**6)] == [
+    assert [session_share(drain, NOW + ms) for ms in (0, 749, 999, 1000, 10**6)] == [
         1.0,
         1.0,
         0.05,
@@ -454,41 +448,46 @@ def test_without_a_time_sessions_stay_until_they_end_but_force_down_sends_them_a
     drain, down = (
         with_override(action=action).of_region("eu", NOW) for action in ("drain", "down")
     )
-    assert (drain.session_share(NOW + 10**9), drain.sessions_end_in_s(NOW)) == (1.0, None)
-    assert (down.session_share(NOW), down.sessions_end_in_s(NOW)) == (0.0, 0.0)
+    assert (session_share(drain, NOW + 10**9), sessions_end_in_s(drain, NOW)) == (1.0, None)
+    assert (session_share(down, NOW), sessions_end_in_s(down, NOW)) == (0.0, 0.0)
 
 
 def test_a_row_with_an_invalid_time_for_sessions_is_refused():
     (row,) = with_override().rows()
     other = Overrides("b")
     other.merge([row, {**row, "target": "us", "sessions_until_ms": "soon"}], NOW)
-    assert other.of_region("eu", NOW).session_share(NOW) == 1.0
+    assert session_share(other.of_region("eu", NOW), NOW) == 1.0
     assert other.refused == 1
 
 
 def test_a_failback_of_a_wildcard_is_not_one_of_the_names_below_it():
     overrides = Overrides("a")
-    for author, others in (("failback", False), ("ann", True)):
-        overrides.set("*.apps.test@eu", "drain", reason="", author=author, now_ms=NOW)
+    for action, others in (("hold", False), ("delayed_failback", False), ("drain", True)):
+        set_override(overrides, "*.apps.test@eu", action, author="failback", now_ms=NOW)
         assert OverrideIndex(overrides.states(NOW)).latest("*.apps.test@eu") is not None
         assert (
             OverrideIndex(overrides.states(NOW)).latest("shop.apps.test@eu") is not None
         ) is others
 
 
-def test_only_a_drain_by_failback_without_an_end_is_a_wait_and_it_keeps_no_sessions():
-    wait = replace(with_override().active(NOW)[0], author="failback")
-    assert (wait.is_hold, wait.session_share(NOW)) == (True, 0.0)
-    for change in ({"author": "ada"}, {"action": "auto"}, {"expires_ms": NOW + 1}):
-        assert not replace(wait, **change).is_hold
+@pytest.mark.parametrize(
+    ("action", "shown"),
+    [("hold", "drain"), ("delayed_failback", "drain")]
+    + [(one, one) for one in ("drain", "up", "down", "auto", "weight:12.5", "weight:auto")],
+)
+def test_an_override_keeps_its_kind_between_nodes(action, shown):
+    first, second = with_override(action=action), Overrides("b")
+    second.merge(to_json(first.rows()), NOW)
+    assert second.entries == first.entries
+    assert [*map(action_of, second.entries.values())] == [shown]
 
 
 def test_the_overrides_of_one_region_leave_room_for_the_wait_of_another():
     overrides = Overrides("edge-1")
     for number in range(OVERRIDES_MAX):
-        overrides.set(f"us/web/s{number}", "drain", reason="", author="ada", now_ms=1)
-    overrides.set("eu", "drain", reason="", author="failback", now_ms=2)
-    assert overrides.of_region("eu", 2).is_hold
+        set_override(overrides, f"us/web/s{number}", "drain", author="ada", now_ms=1)
+    set_override(overrides, "eu", "hold", now_ms=2)
+    assert isinstance(overrides.of_region("eu", 2), Hold)
     assert len(overrides.active(2)) == OVERRIDES_MAX
 
 
@@ -496,5 +495,7 @@ def test_the_overrides_of_one_region_leave_room_for_the_wait_of_another():
     ("reason", "text"), [("", "set by ada"), ("new disks", '"new disks", set by ada')]
 )
 def test_the_text_names_the_author_and_any_reason(reason, text):
-    override = Overrides("edge-1").set("eu", "drain", reason=reason, author="ada", now_ms=1)
+    override = set_override(
+        Overrides("edge-1"), "eu", "drain", reason=reason, author="ada", now_ms=1
+    )
     assert override.text == text

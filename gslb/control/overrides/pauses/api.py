@@ -12,7 +12,7 @@ from gslb.control.overrides.pauses.models import PAUSES, PausedNode, PauseReques
 from gslb.control.plans.component import Plans
 from gslb.control.traffic.models import TRAFFIC, TrafficReport
 from gslb.errors import ChangeRefused, UnknownName
-from gslb.health.overrides import PAUSE, PAUSE_MAX_S, PAUSE_REMOVED, TEXT_MAX, Override
+from gslb.health.overrides import PAUSE_MAX_S, TEXT_MAX, ServicePause
 from gslb.model import Service, service_key
 from gslb.model.balancing import Queue
 from gslb.runtime.component import Component
@@ -58,20 +58,19 @@ class PauseApi(Component):
             self._control.apply_pause(override)
         return self._progress(body.service, body.id)
 
-    def _next_override(self, body: PauseRequest) -> Override | None:
+    def _next_override(self, body: PauseRequest) -> ServicePause | None:
         """Return the override after a step, or None if that changes nothing."""
         overrides = self._control.overrides
         now_ms = self._context.now_ms()
         target = service_key(self._service(body.service).name, "*")
         author = body.author[:TEXT_MAX] or "anonymous"
         current = overrides.entries.get((target, body.id))
-        if current is None:
+        if not isinstance(current, ServicePause):
             if body.action != "pause":
                 raise ChangeRefused(f"{self._context.node} doesn't know this pause", 404, "id")
             self._check_start(target, now_ms)
-            return Override(
+            return ServicePause(
                 target=target,
-                action=PAUSE,
                 reason=body.reason,
                 author=author,
                 stamp=overrides.tick(now_ms),
@@ -84,7 +83,7 @@ class PauseApi(Component):
         current = replace(current, stamp=overrides.tick(now_ms))
         if body.action == "resume":
             return None if current.is_resuming else replace(current, is_resuming=True)
-        return replace(current, action=PAUSE_REMOVED, author=author, since_ms=now_ms)
+        return replace(current, is_over=True, author=author, since_ms=now_ms)
 
     def _check_start(self, target: str, now_ms: int) -> None:
         members = self._members

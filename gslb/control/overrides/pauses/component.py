@@ -15,7 +15,7 @@ from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.health.service_monitor import ServiceMonitor
 from gslb.control.overrides.pauses.models import PAUSES
 from gslb.control.overrides.pauses.node_pause import NodePause
-from gslb.health.overrides import OVERRIDES_MAX, Override, Overrides
+from gslb.health.overrides import OVERRIDES_MAX, Overrides, ServicePause
 from gslb.health.primaries import Primaries
 from gslb.model import Plan, Pool, State, Status
 from gslb.model.pauses import Pause
@@ -103,7 +103,7 @@ class PauseControl(Component):
         }
         return {one.service: Pause(key, one.expires_at) for key, one in self._running().items()}
 
-    def _begin(self, key: str, override: Override, now: float) -> None:
+    def _begin(self, key: str, override: ServicePause, now: float) -> None:
         service = override.parsed_target.service
         balancer = self._plan.balancer
         if balancer is None or service not in PoolServices.of(self._plan).local:
@@ -131,7 +131,8 @@ class PauseControl(Component):
 
     def _advance(self, pause: NodePause, status: Status, now: float) -> None:
         pause.observe_primaries(self._primaries(pause, status))
-        pause.follow(self._overrides.entries.get(pause.override.key), now)
+        current = self._overrides.entries.get(pause.override.key)
+        pause.follow(current if isinstance(current, ServicePause) else None, now)
         if pause.outcome is None and self._may_resume(pause, status, now):
             pause.outcome = "resumed"
         if pause.outcome is not None:

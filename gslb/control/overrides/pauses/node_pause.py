@@ -16,7 +16,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
 from gslb.control.overrides.pauses.models import UNPAUSED_MAX, PauseReport, PauseState
-from gslb.health.overrides import PAUSE, Override
+from gslb.health.overrides import ServicePause
 from gslb.model.pauses import PATHS_MAX, PauseCounts
 
 SERVERS_WAIT_S = (
@@ -42,7 +42,7 @@ class NodePause:
         has_primary_moved: None if no check of this node finds a primary.
     """
 
-    override: Override
+    override: ServicePause
     since_ms: int
     expires_at: float
     primary_pools: Collection[str]
@@ -58,11 +58,11 @@ class NodePause:
     def service(self) -> str:
         return self.override.parsed_target.service
 
-    def follow(self, current: Override | None, now: float) -> None:
+    def follow(self, current: ServicePause | None, now: float) -> None:
         """Move on by the current override, which is None if the table has dropped it."""
         if now >= self.expires_at:
             self.outcome = "expired" if self.command_ended_at is None else "no_primary"
-        elif current is None or current.action != PAUSE:
+        elif current is None or current.is_over:
             self.outcome = "cancelled"
         elif current.is_resuming and self.command_ended_at is None:
             self.command_ended_at = now

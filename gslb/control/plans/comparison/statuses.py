@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from gslb.health.overrides import STATES, WEIGHT, matches
+from gslb.health.overrides import WEIGHT, matches
 from gslb.model import Factor, OverrideTarget, Plan, RegionStatus, State, Status
 from gslb.model.identifiers import service_key
 
@@ -59,7 +59,9 @@ def after_override(
             )
         if action == "auto":
             return replace(current, state=by_health(region), forced=False)
-        return replace(current, state=STATES[action], forced=True)
+        return replace(
+            current, state=State.DRAINING if action == "drain" else State(action), forced=True
+        )
 
     pattern = str(target)
     regions = {

@@ -16,7 +16,7 @@ from gslb.model import RegionStatus, State, Status
 from gslb.steering.policies.fence import Fence
 from tests.support.clusters.sandbox import until
 from tests.support.control.members import hear
-from tests.support.control.overrides import override_request
+from tests.support.control.overrides import override_request, set_override
 from tests.support.control.snapshots import snapshot
 
 STATUS = Status(1, dict.fromkeys(("ap-south", "eu-west", "us-east"), RegionStatus(State.UP, "")))
@@ -70,6 +70,13 @@ def test_an_override_applies_at_once_without_other_nodes(new_node):
     assert node.overrides.regions() == {"us-east": (State.DRAINING, "x, set by ada")}
     node.apply("us-east", "auto")
     assert (node.applied, node.overrides.regions()) == (2, {})
+
+
+def test_the_drain_of_an_operator_named_failback_is_no_hold(new_node):
+    node = Node(new_node)
+    node.api.apply(override_request("eu-*", "drain", author="failback"))
+    assert node.overrides.sessions() == (1.0, None)
+    assert node.overrides.draining(has_servers=False) == "set by failback"
 
 
 def test_an_alias_stands_for_its_service(new_node):
@@ -331,7 +338,9 @@ def test_a_drain_beyond_the_limit_of_overrides_is_refused_with_the_reason(new_no
     now_ms = node.overrides._context.now_ms()
     for number in range(OVERRIDES_MAX):
         target = f"eu-west/web/web-{number}"
-        node.overrides.overrides.set(target, "drain", reason="", author="ada", now_ms=now_ms)
+        set_override(
+            node.overrides.overrides, target, "drain", reason="", author="ada", now_ms=now_ms
+        )
     with pytest.raises(ChangeRefused, match="remove one first") as refused:
         node.apply("eu-west", "drain")
     assert refused.value.status == 409
@@ -342,7 +351,9 @@ def test_a_node_that_was_away_for_hundreds_of_removals_catches_up(new_node):
 
     def change(target, action):
         now_ms = int(time.time() * 1000)
-        here.overrides.overrides.set(target, action, reason="x", author="ada", now_ms=now_ms)
+        set_override(
+            here.overrides.overrides, target, action, reason="x", author="ada", now_ms=now_ms
+        )
 
     change("eu-west/web/removed", "drain")
     away.receive_from(here)
@@ -359,8 +370,13 @@ def test_overrides_are_passed_on_at_once_but_old_removals_of_other_regions_only_
     origin, edge, region = (Node(new_node, name) for name in ("eu-west/a", "edge-1", "eu-west/b"))
     origin.apply("us-east", "drain", "é" * 300)
     for number in range(300):
-        origin.overrides.overrides.set(
-            f"us-east/web/{number}", "auto", reason="", author="ada", now_ms=int(time.time() * 1000)
+        set_override(
+            origin.overrides.overrides,
+            f"us-east/web/{number}",
+            "auto",
+            reason="",
+            author="ada",
+            now_ms=int(time.time() * 1000),
         )
     announced = []
     edge.members.own_changed.connect(lambda: announced.append(len(edge.reported())))

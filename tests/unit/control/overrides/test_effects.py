@@ -3,6 +3,7 @@
 from gslb.control.overrides.effects import forced_services, weight_factors
 from gslb.health.overrides import Overrides, matches
 from gslb.model import Location, Plan, Region, Service, State
+from tests.support.control.overrides import set_override
 
 REGIONS = {name: Region(name, Location(0, 0), (), (), "") for name in ("eu", "us", "ap")}
 WWW = Service("www", tuple(REGIONS.values()), ())
@@ -12,7 +13,7 @@ PLAN = Plan("test", 1, REGIONS, {"www": WWW}, {})
 def overrides_of(actions):
     overrides = Overrides("edge-1")
     for target, action in actions.items():
-        overrides.set(target, action, reason="", author="ada", now_ms=1)
+        set_override(overrides, target, action, author="ada", now_ms=1)
     return overrides
 
 

@@ -4,21 +4,22 @@ import math
 from dataclasses import replace
 
 from gslb.control.overrides.failback import failback_drains
-from gslb.health.overrides import FAILBACK, Overrides
+from gslb.health.overrides import Overrides
 from gslb.model import Location, Plan, Region, Service
+from tests.support.control.overrides import set_override
 
 REGIONS = {name: Region(name, Location(0, 0), (), (), "") for name in ("eu", "us", "ap")}
 WWW = Service("www", tuple(REGIONS.values()), ())
 PLAN = Plan("test", 1, REGIONS, {"www": WWW}, {})
 
 
-def drains(recovered, author=None, expires_ms=0):
+def drains(recovered, action=None):
     regions = REGIONS | {"eu": replace(REGIONS["eu"], failback_s=60.0)}
     regions["ap"] = replace(REGIONS["ap"], failback_s=math.inf)
     plan = replace(PLAN, regions=regions, services={"www": replace(WWW, failback_s=5.0)})
     overrides = Overrides("edge-1")
-    if author is not None:
-        overrides.set("eu", "drain", reason="", author=author, now_ms=1, expires_ms=expires_ms)
+    if action is not None:
+        set_override(overrides, "eu", action)
     return dict(failback_drains(recovered, plan, overrides, now_ms=1000))
 
 
@@ -33,9 +34,9 @@ def test_a_manual_failback_does_not_begin_with_the_recovery():
 
 
 def test_it_replaces_an_earlier_delay_and_never_a_wait_or_the_override_of_an_operator():
-    assert "eu" in drains("eu", author=FAILBACK, expires_ms=2000)
-    assert "eu" not in drains("eu", author=FAILBACK)
-    assert "eu" not in drains("eu", author="ada")
+    assert "eu" in drains("eu", "delayed_failback")
+    assert "eu" not in drains("eu", "hold")
+    assert "eu" not in drains("eu", "drain")
 
 
 def test_the_delay_of_a_region_spares_its_services_with_a_manual_failback():

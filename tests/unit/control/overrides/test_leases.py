@@ -6,10 +6,10 @@ import pytest
 
 from gslb.control.overrides.leases import leased
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import Override
+from gslb.health.overrides import ForceDown, Removal
 
-REMOVED = Override("west", "auto", "", "ada", (100, 7, "edge-2"))
-WANTED = Override("west", "down", "", "bob", (500, 0, "edge-1"), 900, lease_id="0" * 16)
+REMOVED = Removal(target="west", author="ada", stamp=(100, 7, "edge-2"))
+WANTED = ForceDown(target="west", stamp=(500, 0, "edge-1"), expires_ms=900, lease_id="0" * 16)
 
 
 def test_a_lease_keeps_the_millisecond_after_the_entry_that_it_replaces():

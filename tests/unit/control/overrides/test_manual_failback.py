@@ -15,12 +15,13 @@ from gslb.control.overrides.manual_failback import (
     is_confirmed,
     with_holds,
 )
-from gslb.health.overrides import FAILBACK, Overrides
+from gslb.health.overrides import Overrides
 from gslb.model import Location, Region, RegionStatus, Service, State, Status
 from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.fence import Fence
 from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.tiers import Tiers
+from tests.support.control.overrides import set_override
 
 EU, US, AP = (Region(name, Location(0, 0), (), (), "") for name in ("eu", "us", "ap"))
 WWW = Service("www", (EU, US, AP), (Failover(),), failback_s=math.inf, is_active_passive=True)
@@ -42,10 +43,10 @@ def after_all_were_up(service=WWW):
     return serving
 
 
-def drains(*targets, author=FAILBACK):
+def drains(*targets, action="hold"):
     overrides = Overrides("edge-1")
     for target in targets:
-        overrides.set(target, "drain", reason="", author=author, now_ms=1)
+        set_override(overrides, target, action)
     return overrides.states(1)
 
 
@@ -158,7 +159,7 @@ def test_a_region_that_drains_by_itself_waits_unless_an_override_explains_it_soo
 
 def test_only_regions_with_a_manual_failback_wait_in_the_order_of_their_drains():
     assert held_regions({"www": WWW}, drains("us", "www@eu")) == {"www": ("us", "eu")}
-    assert held_regions({"www": ONLY_EU}, drains("us", "eu", author="ada")) == {"www": ("eu",)}
+    assert held_regions({"www": ONLY_EU}, drains("us", "eu", action="drain")) == {"www": ("eu",)}
 
 
 def test_a_region_name_waits_only_if_all_services_behind_it_do():

@@ -7,6 +7,7 @@ import pytest
 from gslb.control.overrides.problems import failback_pending, forced_up, forgotten_overrides
 from gslb.health.overrides import FAILBACK, Overrides
 from gslb.model import Status
+from tests.support.control.overrides import set_override
 
 ORDERED = int(datetime(2026, 12, 23, 17, 2, tzinfo=UTC).timestamp())
 HOUR = 3600
@@ -17,7 +18,8 @@ def orders(*some):
     made = Overrides("edge-1")
     for target, action, author, reason, for_s in some:
         expires_ms = (ORDERED + for_s) * 1000 if for_s else 0
-        made.set(
+        set_override(
+            made,
             target,
             action,
             reason=reason,
@@ -55,7 +57,7 @@ def test_override_without_expiry_is_reported_as_forgotten_after_a_day(target, ac
 def test_expiring_failback_and_no_op_overrides_are_not_reported_as_forgotten():
     made = orders(
         ("us-east", "drain", "ada", "", 90 * HOUR),
-        ("eu-west", "drain", FAILBACK, "", 0),
+        ("eu-west", "hold", FAILBACK, "", 0),
         ("ap-south", "weight:100", "ada", "", 0),
     )
     assert forgotten(made, 30) == []
@@ -89,8 +91,8 @@ def test_forced_up_problem_includes_the_health_check_failure():
 
 def test_only_a_failback_drain_without_an_expiry_waits_for_an_operator():
     overrides = orders(
-        ("eu-west", "drain", FAILBACK, "", 0),
-        ("us-east", "drain", FAILBACK, "", HOUR),
+        ("eu-west", "hold", FAILBACK, "", 0),
+        ("us-east", "delayed_failback", FAILBACK, "", HOUR),
         ("ap-south", "drain", "ada", "", 0),
     )
     active = list(overrides.active(ORDERED * 1000))

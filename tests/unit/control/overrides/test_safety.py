@@ -4,7 +4,8 @@ import pytest
 
 from gslb.control.overrides.safety import SafetyCheck
 from gslb.health.overrides import Overrides, SafetyRule
-from gslb.model import Location, OverrideTarget, Plan, Region, RegionStatus, Service, State, Status
+from gslb.model import Location, Plan, Region, RegionStatus, Service, State, Status
+from tests.support.control.overrides import override_request
 
 REGIONS = {name: Region(name, Location(0, 0), (), (), "") for name in ("eu", "us", "ap")}
 WWW = Service("www", tuple(REGIONS.values()), ())
@@ -18,13 +19,13 @@ def check(*down, rules=()):
 
 def test_regions_that_are_down_count_against_a_rule():
     rules = [SafetyRule(keep_up=2, of=tuple(REGIONS))]
-    assert check(rules=rules).violation(OverrideTarget.parse("eu"), "drain") is None
+    assert check(rules=rules).violation(override_request("eu", "drain")) is None
     assert (
         check("us", rules=rules)
-        .violation(OverrideTarget.parse("eu"), "drain")
+        .violation(override_request("eu", "drain"))
         .endswith("eu (drain), us (unhealthy)")
     )
-    assert check("us", rules=rules).violation(OverrideTarget.parse("www@eu"), "drain") is None, (
+    assert check("us", rules=rules).violation(override_request("www@eu", "drain")) is None, (
         "it is about whole regions"
     )
 
@@ -42,6 +43,6 @@ def test_only_what_stops_new_clients_can_take_the_last_region(target, action, is
     safety = check("us", "ap")
     assert (
         "www would have no region left"
-        in (safety.violation(OverrideTarget.parse(target), action) or "")
+        in (safety.violation(override_request(target, action)) or "")
     ) is is_refused
     assert safety.current.rows() == []

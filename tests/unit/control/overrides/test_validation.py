@@ -6,7 +6,7 @@ from gslb.control.overrides.validation import OverrideValidator
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import Overrides
 from gslb.model import Location, Plan, Region, Service
-from tests.support.control.overrides import override_request
+from tests.support.control.overrides import override_request, set_override
 
 REGIONS = {name: Region(name, Location(0, 0), (), (), "") for name in ("eu", "us", "ap")}
 WWW = Service("www", tuple(REGIONS.values()), ())
@@ -30,9 +30,7 @@ def test_the_error_for_an_unknown_region_lists_the_known_ones():
 
 def test_an_override_is_removed_by_its_own_target_even_if_that_is_gone():
     overrides = Overrides("edge-1")
-    active = [
-        overrides.set(target, "drain", reason="", author="", now_ms=1) for target in ("e*", "mars")
-    ]
+    active = [set_override(overrides, target, "drain", now_ms=1) for target in ("e*", "mars")]
     assert validate("mars", "auto", active) == "mars"
     with pytest.raises(ChangeRefused, match=r"but drain e\*"):
         validate("eu", "auto", active)

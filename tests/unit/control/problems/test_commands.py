@@ -15,6 +15,7 @@ from gslb.control.problems.merge import ClusterProblem
 from gslb.health.overrides import Overrides
 from gslb.model.problems import ProblemState
 from tests.support.config.config_files import write
+from tests.support.control.overrides import set_override
 from tests.support.control.problems import about
 
 FILES = {
@@ -51,7 +52,7 @@ def config(tmp_path_factory):
 def command(config, rule, component, *, on="edge-1", by="eu/a", state=ProblemState.ACTIVE):
     overrides = Overrides("edge-1")
     for target, action in (("u*", "drain"), ("eu", "weight:10"), ("eu/web/a", "up")):
-        overrides.set(target, action, reason="", author="ada", now_ms=1)
+        set_override(overrides, target, action, author="ada", now_ms=1)
     problem = replace(
         ClusterProblem(rule, about(component), "page", 0.0, ""), nodes=(by,), state=state
     )

@@ -14,6 +14,7 @@ from gslb.health.overrides import Overrides
 from gslb.health.regions.probe_options import ProbeOptions
 from gslb.model import State, Status
 from tests.support.control.members import hear
+from tests.support.control.overrides import set_override
 from tests.support.health.votes import hear_votes
 
 
@@ -87,7 +88,7 @@ def test_the_nodes_of_a_region_that_is_forced_down_say_whether_it_has_servers(
     def forced_down(node):
         monitor = monitor_of(node)
         now_ms = node.context.now_ms()
-        monitor._overrides.set("eu-west", "down", reason="", author="ada", now_ms=now_ms)
+        set_override(monitor._overrides, "eu-west", "down", reason="", author="ada", now_ms=now_ms)
         return monitor
 
     edge = forced_down(new_node())

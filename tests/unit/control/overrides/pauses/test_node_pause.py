@@ -6,10 +6,10 @@ import pytest
 
 from gslb.common.json_documents import json_fields
 from gslb.control.overrides.pauses.node_pause import NodePause
-from gslb.health.overrides import Override, Overrides
+from gslb.health.overrides import Overrides, ServicePause
 from gslb.model.pauses import PauseCounts
 
-PAUSE = Override("www@*", "pause", "", "ada", (1, 0, "edge-1"), 30_000, pause_id="1" * 16)
+PAUSE = ServicePause(target="www@*", stamp=(1, 0, "edge-1"), expires_ms=30_000, pause_id="1" * 16)
 
 
 @pytest.mark.parametrize(
@@ -45,7 +45,7 @@ def test_a_delayed_step_does_not_extend_a_pause():
 
 @pytest.mark.parametrize(
     "forged",
-    [{"target": "www@virginia"}, {"expires_ms": 0}, {"expires_ms": 10**6}, {"action": "down"}],
+    [{"target": "www@virginia"}, {"expires_ms": 0}, {"expires_ms": 10**6}, {"kind": "down"}],
 )
 def test_a_pause_by_one_region_or_for_too_long_is_ignored(forged):
     overrides = Overrides("dublin/a")

@@ -1,0 +1,124 @@
+"""Turns the request of an operator into overrides. Changes, previews and safety checks all use this."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TypedDict, assert_never
+
+from gslb.common.lww_map import Stamp
+from gslb.control.overrides.leases import leased
+from gslb.control.overrides.models import OverrideRequest
+from gslb.errors import ChangeRefused
+from gslb.health.overrides import (
+    STATE_SLOT,
+    TEXT_MAX,
+    Drain,
+    DrillForward,
+    ForceDown,
+    ForceUp,
+    Hold,
+    Override,
+    Overrides,
+    Removal,
+    Weight,
+)
+
+
+class _Common(TypedDict):
+    target: str
+    reason: str
+    author: str
+    stamp: Stamp
+    since_ms: int
+    expires_ms: int
+    lease_id: str | None
+
+
+def apply_request(
+    overrides: Overrides, request: OverrideRequest, now_ms: int, *, breaks_glass: bool = False
+) -> list[Override]:
+    """Add what a valid request asks for to `overrides`, and return it, the requested one first.
+
+    Raises:
+        ChangeRefused: There are too many overrides, this one would end a hold unnoticed, or it is a
+            lease that can't begin or continue.
+    """
+    current = overrides.entries.get((request.target, STATE_SLOT))
+    override = _override_for(request, current, overrides.tick(now_ms), now_ms)
+    override = replace(override, broke_glass=breaks_glass)
+    if request.lease:
+        override = leased(override, request.sequence, current, now_ms)
+    changes = [override]
+    if request.action == "auto" and not request.lease:
+        # A service's check often fails before its region does, so its hold ends with the region's.
+        changes += [
+            Removal(
+                target=hold.target,
+                author=override.author,
+                stamp=overrides.tick(now_ms),
+                since_ms=now_ms,
+            )
+            for hold in overrides.states(now_ms)
+            if isinstance(hold, Hold) and hold.parsed_target.service
+            if hold.parsed_target.region == request.target
+        ]
+    try:
+        for change in changes:
+            overrides.add(change, now_ms)
+    except ValueError as error:
+        raise ChangeRefused(str(error), 409, "target") from None
+    return changes
+
+
+def _override_for(
+    request: OverrideRequest, current: Override | None, stamp: Stamp, now_ms: int
+) -> Override:
+    common = _Common(
+        target=request.target,
+        reason=request.reason,
+        author=request.author[:TEXT_MAX] or "anonymous",
+        stamp=stamp,
+        since_ms=now_ms,
+        expires_ms=now_ms + int(request.duration * 1000) if request.duration else 0,
+        lease_id=request.lease,
+    )
+    match request.action:
+        case "drain":
+            hold_stamp = _replaced_hold(request, current)
+            until_s = 0.0 if hold_stamp else request.sessions_until  # they have left with the hold
+            return Drain(
+                **common,
+                sessions_until_ms=0 if until_s is None else now_ms + int(until_s * 1000),
+                hold_stamp=hold_stamp,
+                forwards_sessions=request.forwards_sessions,
+            )
+        case "up":
+            return ForceUp(**common)
+        case "down":
+            return ForceDown(**common, hold_stamp=_replaced_hold(request, current))
+        case "auto":
+            return Removal(**common, has_passed=bool(request.lease) and request.has_passed)
+        case "weight":
+            if request.percent is None:
+                return Removal(**common, of_weight=True)
+            return Weight(**common, percent=round(request.percent, 2))
+        case "forward":
+            percent = int(request.percent or 0)
+            return DrillForward(
+                **common, percent=percent, forwards_sessions=request.forwards_sessions
+            )
+        case _:
+            assert_never(request.action)
+
+
+def _replaced_hold(request: OverrideRequest, current: Override | None) -> Stamp | None:
+    """Return the stamp of the hold that a drain or a `force down` takes over, if there is one."""
+    stamp = None
+    if isinstance(current, Hold):
+        stamp = current.stamp
+    elif isinstance(current, Drain | ForceDown):
+        stamp = current.hold_stamp
+    if stamp and request.duration and not request.lease:  # `leased` refuses a lease
+        message = f"{request.target} is held for manual failback, so this override must not expire"
+        raise ChangeRefused(message, 409, "for")
+    return stamp
