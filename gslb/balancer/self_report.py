@@ -29,11 +29,11 @@ def self_report(
 
     `state` is one of:
 
-    - "draining" if the node drains.
     - "no_servers" if none of the routes that take all requests for their hosts has a usable server.
       If there is no such route, all pools count. Without region failover, one of them without a
       usable server is enough, because nobody would serve its clients. If no route has a pool, the
       TCP pools count instead, and the state is "no_servers" if none of them has a usable server.
+    - "draining" otherwise, if the node drains. So a drain doesn't hide the loss of the servers.
     - "up" otherwise.
 
     Pools with a `role` and their routes don't count. All regions use the same primary, so clients
@@ -72,13 +72,13 @@ def _tcp_pools_down(balancer: Balancer, status: Status) -> list[str]:
 
 def reported_state(balancer: Balancer, status: Status) -> str:
     """Return the `state` of the self-report."""
-    if status.draining:
-        return "draining"
-    return "up" if has_servers(balancer, status) else "no_servers"
+    if not has_servers(balancer, status):
+        return "no_servers"
+    return "draining" if status.draining else "up"
 
 
 def has_servers(balancer: Balancer, status: Status) -> bool:
-    """Whether the state in the self-report would be "up" if the node didn't drain."""
+    """Whether the state in the self-report isn't "no_servers"."""
     return _can_serve(balancer, usable_counts(balancer, status))
 
 

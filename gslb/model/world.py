@@ -130,11 +130,12 @@ class Plan:
 
 @dataclass(frozen=True, slots=True)
 class RegionStatus:
-    """The state of a region, as steering uses it.
+    """The state of a region or of a service in it: by health alone, or as steering uses it.
 
     Attributes:
         reason: The reason, in one line.
-        forced: Whether an override set the state.
+        forced: The state that an override asks for, if that override has decided. A failure is
+            expected then. It is always None in the results of the monitors.
         changes_in_s: The shortest time after which the state could change, or None while it is
             stable. TTLs depend on it.
         traffic_weight: The fraction of its usual clients that it serves. Use `traffic_weight_of` for
@@ -146,7 +147,7 @@ class RegionStatus:
 
     state: State
     reason: str = ""
-    forced: bool = False
+    forced: State | None = None
     changes_in_s: float | None = None
     traffic_weight: TrafficWeight = FULL_WEIGHT
     session_share: float = 1.0

@@ -474,7 +474,7 @@ class Components:
             self.all,
             members,
             out_of_service=lambda: self.overrides.taken_out() | self.presence.stopped(),
-            overrides=lambda: self.overrides.overrides.active(context.now_ms()),
+            overrides=self.overrides.active,
             being_installed=lambda: {*self.regions.new, *self.automatic_certificates.waiting},
             stays=self.spillover.stays,
         )

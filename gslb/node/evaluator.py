@@ -13,11 +13,12 @@ import time
 from collections.abc import Mapping
 from dataclasses import replace
 
-from gslb.balancer.self_report import has_servers
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, to_json
 from gslb.control.health.models import SavedRegions, SavedServers, SavedServices
-from gslb.model import FULL_WEIGHT, RegionStatus, ServerKey, State, Status, TrafficWeight
+from gslb.control.overrides.resolution import Facts, resolve_regions
+from gslb.health.overrides import requested_state, sessions_end_in_s
+from gslb.model import FULL_WEIGHT, ServerKey, State, Status, TrafficWeight
 from gslb.model.steering import Claims
 from gslb.node.components import Components
 from gslb.runtime.context import NodeContext
@@ -25,7 +26,6 @@ from gslb.runtime.publisher import Publisher
 from gslb.runtime.shared_memory import READY, STATUS_GENERATION, STATUS_NUMBER, SUPERVISOR_BEATS
 from gslb.runtime.stall_timer import StallTimer
 from gslb.steering.engine import steering_key
-from gslb.steering.traffic_weight import with_traffic_weights
 
 TICK_S = 0.25  # the interval between two regular evaluations
 # An edge waits this long for its first probes. A region node doesn't wait: it uses its servers
@@ -144,26 +144,23 @@ class StatusEvaluator:
         overrides = components.overrides
         plan = components.plans.plan
 
-        regions, services = self._evaluate_regions(now)
+        facts = self._gather_facts(now)
         fault = self._own_fault()
-        drain_reason = self._drain_reason(fault)
-        session_share, sessions_end_in_s = overrides.sessions()
+        own_drain = overrides.draining().get(self._context.region)
+        drain_reason = own_drain.text if own_drain else fault or ""
         status = replace(
             self._publisher.status,
-            regions=regions,
             servers=self._evaluate_servers(),
             fail_open={} if drain_reason else components.servers.fail_open(),
             awaits_servers=components.awaits_servers(now),
             keep_open=components.servers.keep_open,
             timing_out=components.servers.timing_out(),
             overloaded=components.servers.overloaded(),
-            services=services,
             stale=components.regions.health.stale,
             draining=bool(drain_reason),
             breakers=components.breakers.states(),
-            addresses=components.regions.usable_addresses(regions)
+            addresses=components.regions.usable_addresses(facts.regions)
             | components.services.usable_addresses(),
-            session_share=session_share,
             aliases=components.regions.names.aliases(),
             claims=overrides.claims(components.claims.names),
             spillover_key=plan.spillover_key,
@@ -176,18 +173,17 @@ class StatusEvaluator:
             status = replace(status, unreachable_primaries=components.primaries.evaluate(now))
 
         # Each of the following steps needs the results of those before it.
-        evidence = components.regions.share_evidence(regions, now)
-        status = with_traffic_weights(status, plan, evidence, overrides.region_weights())
-        status = components.failback.evaluate(status, now)
+        facts, status = components.failback.evaluate(facts, status, now)
         status = replace(status, healthy=components.capacity.measure(plan, status, now))
         status = replace(status, limit_shares=components.server_limits.evaluate(status, now))
         status = components.spillover.evaluate(status, now)
+        forced_here = requested_state(own_drain) if own_drain else None
         status = replace(
             status,
             last_resort=components.regions.last_resort(
                 plan, status, now, components.failback.last_resort()
             ),
-            leaders=components.leaders.evaluate(status, overrides.regions(), now),
+            leaders=components.leaders.evaluate(status, forced_here, now),
             geo_missing=components.plans.config.geo.database is not None and plan.geo is None,
         )
         status = replace(status, paused=components.pauses.evaluate(status, now))
@@ -202,8 +198,8 @@ class StatusEvaluator:
         status = components.signing.with_signatures(status)
 
         is_region = self._context.role == "region"
-        sessions_end_in_s = sessions_end_in_s if status.session_share else 0.0
-        components.drain.update(drain_reason if is_region else "", now, sessions_end_in_s)
+        sessions_s = sessions_end_in_s(own_drain, facts.now_ms) if status.session_share else 0.0
+        components.drain.update(drain_reason if is_region else "", now, sessions_s)
         return status, drain_reason
 
     def _evaluate_servers(self) -> Mapping[str, State]:
@@ -233,30 +229,26 @@ class StatusEvaluator:
             claims, sync.namespaces, are_awaited=bool(sync.waiting_for())
         )
 
-    def _evaluate_regions(
-        self, now: float
-    ) -> tuple[Mapping[str, RegionStatus], Mapping[str, RegionStatus]]:
-        """Return `Status.regions` and `Status.services`, by health and overrides."""
+    def _gather_facts(self, now: float) -> Facts:
+        """Return the health of regions and services, and the overrides."""
         components = self._components
         overrides = components.overrides
-        is_edge = self._context.role == "edge"
-
-        regions = components.regions.evaluate(now, overrides.regions())
-        if is_edge and overrides.delay_failback(components.regions.recovered(regions)):
-            regions = components.regions.evaluate(now, overrides.regions())
-        regions = overrides.with_session_shares(regions)
-
+        regions = components.regions.evaluate(now, overrides.draining())
         services = components.services.evaluate(regions, now)
-        if is_edge:
+        if self._context.role == "edge":
+            overrides.delay_failback(components.regions.recovered(regions))
             overrides.delay_failback(components.services.recovered(regions))
         services = components.automatic_certificates.with_missing_certificates(regions, services)
-        return regions, services | overrides.services()
+        services |= components.failback.without_pools(
+            Status(regions=regions, services=services), now
+        )
 
-    def _drain_reason(self, fault: str | None) -> str:
-        """Return why this node is draining: for an override, or a `fault`. "" if it isn't."""
-        balancer = self._components.plans.plan.balancer
-        can_serve = balancer is None or has_servers(balancer, self._publisher.status)
-        return self._components.overrides.draining(has_servers=can_serve) or fault or ""
+        plan = components.plans.plan
+        facts = Facts(plan, regions, services, overrides.active(), self._context.now_ms())
+        # A slow start, for example, begins only when the region gets clients.
+        return replace(
+            facts, evidence=components.regions.share_evidence(resolve_regions(facts), now)
+        )
 
     def _own_fault(self) -> str | None:
         """Return why this node should have no clients, whatever the state of its region.

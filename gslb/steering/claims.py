@@ -48,7 +48,7 @@ def status_for_claims(service: Service, status: Status) -> Status:
 def _health(claim: RegionClaim, health: RegionStatus) -> RegionStatus:
     """Combine a claim with the service's state in its region. `traffic_weight_of` applies its weight."""
     if claim.forced is not None:
-        return RegionStatus(claim.forced, claim.reason, forced=True)
+        return RegionStatus(claim.forced, claim.reason, claim.forced)
     if claim.readiness is ClaimReadiness.NONE and health.state is not State.DOWN:
         return RegionStatus(State.DOWN, claim.reason)
     reason = "; ".join(filter(None, (health.reason, claim.reason)))

@@ -594,7 +594,7 @@ def _best_available(
     not_forced = tuple(
         candidate
         for candidate in candidates
-        if not (status.of(service.name, candidate.region.name) or _NO_EVIDENCE).forced
+        if (status.of(service.name, candidate.region.name) or _NO_EVIDENCE).forced is not State.DOWN
     )
     pool = not_forced or tuple(candidates)
     if service.when_all_down is WhenAllDown.PRIMARY:

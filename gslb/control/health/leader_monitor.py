@@ -118,24 +118,20 @@ class LeaderMonitor(Component):
         return leaders
 
     def evaluate(
-        self, status: Status, overrides: Mapping[str, tuple[State, str]], now: float
+        self, status: Status, forced_here: State | None, now: float
     ) -> dict[str, Leadership]:
         """Return `Status.leaders`. A new leader is saved before any client moves to it.
 
         Args:
             status: A Status to which the overrides have been applied.
-            overrides: The forced states of regions, since a Status lacks this node's own.
+            forced_here: The state that an override gives this node's region, which a Status lacks.
             now: The time on the monotonic clock.
         """
         by_service = {}
         for service in self._tracked_services:
             name = service.name
             last = self._leaders.get(name, Leadership()).region
-            forced_down = [
-                region.name
-                for region in service.regions
-                if _is_forced_down(status.of(name, region.name), overrides.get(region.name))
-            ]
+            forced_down = _forced_down(service, status, forced_here)
             leader = find_leader(last, self._check_results(service), forced_down)
             is_replaced = last in leader.checks and last not in {leader.region, *leader.passing}
             if (
@@ -250,7 +246,8 @@ class LeaderMonitor(Component):
         return LeadersSection(leaders)
 
 
-def _is_forced_down(status: RegionStatus | None, override: tuple[State, str] | None) -> bool:
-    if status is None:
-        return override is not None and override[0] is State.DOWN
-    return status.forced and status.state is State.DOWN
+def _forced_down(service: Service, status: Status, forced_here: State | None = None) -> list[str]:
+    """Return the regions that an operator has ruled out as the leader."""
+    statuses = {name: status.of(service.name, name) for name in service.region_names}
+    forced = {name: one.forced if one else forced_here for name, one in statuses.items()}
+    return [name for name, state in forced.items() if state is State.DOWN]

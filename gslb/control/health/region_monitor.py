@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Hashable, Iterator, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping
 from dataclasses import replace
 from urllib.parse import urlsplit
 
@@ -92,8 +92,8 @@ log = logging.getLogger("gslb.control")
 class RegionMonitor(Component):
     """Probes the regions, and combines the results with the reports of other nodes.
 
-    The evaluator calls `evaluate` to get the state of every region for the next Status. It then
-    passes these states to `usable_addresses`, `recovered` and `last_resort`, which derive the rest.
+    The evaluator calls `evaluate` to get the health of every region for the next Status.
+    `usable_addresses`, `recovered`, `share_evidence` and `last_resort` derive the rest.
 
     Args:
         context: The identity of the node.
@@ -406,26 +406,16 @@ class RegionMonitor(Component):
         return {_region_of(key): seconds for key, seconds in self.probes.round_trips()}
 
     def failing(self) -> dict[str, str]:
-        """Return the regions that would be down without their override, with the reasons."""
-        return {
-            name: status.reason
-            for name, status in self.health.unforced.items()
-            if status.state is State.DOWN
-        }
+        """Return the regions whose checks fail, with the reasons."""
+        results = {name: self.health.by_checks(name) for name in self.health.names}
+        return {name: reason for name, (state, reason) in results.items() if state is State.DOWN}
 
     # Evaluation
 
-    def evaluate(
-        self, now: float, overrides: Mapping[str, tuple[State, str]]
-    ) -> Mapping[str, RegionStatus]:
-        """Return the status of every region, and log which regions are in their grace period.
-
-        Args:
-            now: The time on the monotonic clock.
-            overrides: The forced state and its reason, by region.
-        """
+    def evaluate(self, now: float, drained: Collection[str] = ()) -> Mapping[str, RegionStatus]:
+        """Like `RegionHealth.evaluate`, and log which regions are in their grace period."""
         kept_before = self.health.mass_failure.in_grace_period
-        statuses = self.health.evaluate(now, overrides)
+        statuses = self.health.evaluate(now, drained)
         self.addresses.evaluate(now)
         self.new = {
             name: since
@@ -452,7 +442,7 @@ class RegionMonitor(Component):
     def share_evidence(
         self, regions: Mapping[str, RegionStatus], now: float
     ) -> dict[str, WeightEvidence]:
-        """Return what decides the traffic weight of each region, given the result of `evaluate`."""
+        """Return what decides the traffic weight of each region, given their states with overrides."""
         down: dict[str, set[str]] = {}
         for key in self.addresses.down():
             down.setdefault(key.owner, set()).add(key.address)
@@ -494,24 +484,10 @@ class RegionMonitor(Component):
         return usable
 
     def recovered(self, regions: Mapping[str, RegionStatus]) -> list[str]:
-        """Return the regions that have recovered from an outage.
-
-        For a region with an override, this node's own probes decide.
-        """
+        """Return the regions that have recovered from an outage, given their health."""
         health = self.health
-        own_view = health.own_view()
-        states = {
-            name: own_view.get(name, status.state) if status.forced else status.state
-            for name, status in regions.items()
-        }
-        agreed = {
-            name
-            for name, status in regions.items()
-            if status.forced
-            or not health.peers
-            or name in health.agreed
-            or name in health.without_servers
-        }
+        states = {name: status.state for name, status in regions.items()}
+        agreed = health.agreed | health.without_servers if health.peers else states.keys()
         return self._outages.observe(states, agreed)
 
     def last_resort(
@@ -607,8 +583,12 @@ class RegionMonitor(Component):
         yield from self._losses.update(
             status, services, self.health.restored, snapshot.now, is_starting=snapshot.is_starting
         )
-        yield from mass_failures(self.health.mass_failure.in_grace_period)
-        yield from unconfirmed_regions(self.health.unconfirmed)
+        forced = {name for name, region in status.regions.items() if region.forced}
+        delayed = self.health.mass_failure.in_grace_period
+        yield from mass_failures({name: delayed[name] for name in delayed if name not in forced})
+        yield from unconfirmed_regions(
+            [one for one in self.health.unconfirmed if one not in forced]
+        )
         for name, views in self.health.split.items():
             yield observers_differ(Subject(region=name), views, self.health.reasons(name))
         yield from self._nat_problems(snapshot)

@@ -300,7 +300,7 @@ class ServiceMonitor(Component):
     # Evaluation
 
     def evaluate(self, regions: Mapping[str, RegionStatus], now: float) -> dict[str, RegionStatus]:
-        """Return `Status.services` according to the checks alone, and log the changes."""
+        """Return `Facts.services`, given the health of the regions, and log the changes."""
         if not self.health.options:
             return {}
         if self._has_new_results:  # one report for all changes: a failing region may cause hundreds
@@ -319,7 +319,7 @@ class ServiceMonitor(Component):
         results = self.health.evaluate(
             checkable, region_health.suspects, isolated=region_health.sees_nothing
         )
-        statuses = self.health.statuses(self._regions.failover_services.values(), regions, results)
+        statuses = self.health.statuses(self._regions.failover_services, regions, results)
         self._log_changes(statuses, regions)
         return statuses | dict(self._still_served_over_tcp(checkable))
 
@@ -332,7 +332,7 @@ class ServiceMonitor(Component):
         """
         for region in self._regions.health.without_servers & regions.keys():
             for name, service in self._regions.failover_services.items():
-                if service.tcp_pool and not regions[region].forced:
+                if service.tcp_pool:
                     result = self.result(name, region, None)
                     if result.state is State.UP:
                         yield service_key(name, region), result
@@ -357,18 +357,13 @@ class ServiceMonitor(Component):
     def _log_changes(
         self, statuses: Mapping[str, RegionStatus], regions: Mapping[str, RegionStatus]
     ) -> None:
-        """Log the changes in one line for each region, except for regions that are down.
-
-        An override for a region suspends its checks, and implies nothing about its services.
-        """
-        overridden = {name for name, status in regions.items() if status.forced}
+        """Log the changes in one line for each region, except for regions that are down."""
         down_before = self._down_services
         self._down_services = {
             OverrideTarget.parse(key)
             for key, status in statuses.items()
             if status.state is State.DOWN
         }
-        self._down_services |= {target for target in down_before if target.region in overridden}
         changed: dict[tuple[str, bool], list[str]] = {}
         for target in sorted(down_before ^ self._down_services, key=str):
             region = target.region

@@ -1,7 +1,7 @@
 """The overrides of one node: stores them on disk, and exchanges them with the other nodes.
 
 An override takes effect at once, without any other node. health/overrides.py defines what it
-means, api.py checks the requests of operators, and effects.py applies overrides to the Status.
+means, api.py checks the requests of operators, and resolution.py applies overrides to the Status.
 """
 
 from __future__ import annotations
@@ -17,10 +17,7 @@ from gslb.common.json_documents import JsonObject, json_fields
 from gslb.control.cluster.members import Member, Members
 from gslb.control.overrides.effects import (
     ServerOverrides,
-    apply_session_shares,
     apply_to_claims,
-    forced_services,
-    overrides_by_region,
     overrides_by_server,
     weight_factors,
 )
@@ -46,6 +43,7 @@ from gslb.health.overrides import (
     ForceUp,
     Hold,
     Override,
+    OverrideIndex,
     Overrides,
     Removal,
     ServicePause,
@@ -54,10 +52,9 @@ from gslb.health.overrides import (
     describe_override,
     matches,
     requested_state,
-    session_share,
-    sessions_end_in_s,
+    states_in,
 )
-from gslb.model import Factor, NodeId, OverrideTarget, RegionStatus, ServerKey, State
+from gslb.model import Factor, NodeId, OverrideTarget, ServerKey, State
 from gslb.model.problems import Problem
 from gslb.model.steering import Claims
 from gslb.runtime.clock import has_rebooted
@@ -76,8 +73,8 @@ class OverrideControl(Component):
     """Holds the overrides that one node knows, and computes their effects.
 
     An override arrives either from an operator, through `apply`, or in the report of another node.
-    Every change is saved on disk and takes effect at once. The evaluator calls `regions`,
-    `services`, `servers` and `weights` to get the forced states for each new Status.
+    Every change is saved on disk and takes effect at once. The evaluator passes the
+    `active` ones to resolution.py, and gets those of servers from `servers` and `weights`.
 
     Args:
         context: The identity, the clock and the state directory of the node.
@@ -85,7 +82,7 @@ class OverrideControl(Component):
         publisher: Provides the current Status.
         members: The other nodes.
         evaluate: Makes a new Status at once.
-        failing_checks: Returns the last error of each overridden region or server whose health
+        failing_checks: Returns the last error of each region, and of each overridden server, whose
             check fails. The keys are region names, or `pool/server id` in this node's region.
     """
 
@@ -191,17 +188,12 @@ class OverrideControl(Component):
     def _format_time(self, at_ms: int) -> str:
         return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self._context.unix_s(at_ms)))
 
-    def delay_failback(self, recovered: Iterable[str]) -> bool:
+    def delay_failback(self, recovered: Iterable[str]) -> None:
         """Keep recovered regions and services drained if their `failback` setting requires it.
 
-        Args:
-            recovered: Regions, and `service@region` where only a service was down.
-
-        Returns:
-            Whether any drain was set.
+        `recovered` has regions, and `service@region` where only a service was down.
         """
         now_ms = self._context.now_ms()
-        drained = False
         for name in recovered:
             for target, until_ms in failback_drains(name, self._plans.plan, self.overrides, now_ms):
                 delay = DelayedFailback(
@@ -213,10 +205,8 @@ class OverrideControl(Component):
                     expires_ms=until_ms,
                 )
                 text = f"{target} has recovered, and gets no new clients until its failback"
-                drained |= self._add_automatic(delay, text)
-        if drained:
-            self._save()
-        return drained
+                self._add_automatic(delay, text)
+                self._save()
 
     def begin_holds(self, targets: Collection[str]) -> None:
         """Hold what has just lost its clients, and has a manual failback, at this edge only."""
@@ -252,17 +242,16 @@ class OverrideControl(Component):
         )
         self._add_automatic(hold, text)
 
-    def _add_automatic(self, override: Hold | DelayedFailback, text: str) -> bool:
-        """Add an override that delays a failback, and log `text`. Return False if it was refused."""
+    def _add_automatic(self, override: Hold | DelayedFailback, text: str) -> None:
+        """Add an override that delays a failback, and log `text`."""
         target = override.target
         try:
             self.overrides.add(override, override.since_ms)
         except ValueError as error:
             text = f"{target} gets its clients back at once, because `failback` can't be applied: {error}"
             emit(log, "failback", target, "refused", text, level=logging.ERROR)
-            return False
-        emit(log, "failback", target, "pending", text, reason=override.reason)
-        return True
+        else:
+            emit(log, "failback", target, "pending", text, reason=override.reason)
 
     # Reports between nodes
 
@@ -318,15 +307,22 @@ class OverrideControl(Component):
 
     # Effects
 
-    def regions(self) -> dict[str, tuple[State, str]]:
-        """Return the forced states by region, each with the reason and its author.
+    def active(self) -> list[Override]:
+        """Return the active overrides, the oldest first."""
+        return self.overrides.active(self._context.now_ms())
 
-        A hold for manual failback is applied later, by `with_holds`.
-        """
+    def by_region(self) -> dict[str, StateOverride]:
+        """Return the override that sets the state of each region, for those that have one."""
+        index = OverrideIndex(states_in(self.active()))
+        return {name: one for name in self._plans.plan.regions if (one := index.latest(name))}
+
+    def draining(self) -> dict[str, StateOverride]:
+        """Return the regions whose nodes drain because of an override, as soon as they know it."""
         return {
-            name: (requested_state(override), override.text)
-            for name, override in self._by_region().items()
-            if not isinstance(override, Hold)
+            name: one
+            for name, one in self.by_region().items()
+            if requested_state(one) is not State.UP
+            if not isinstance(one, Hold) or one.is_confirmed
         }
 
     def taken_out(self) -> set[str]:
@@ -334,15 +330,9 @@ class OverrideControl(Component):
 
         These are regions that an override drains or marks down, and those whose nodes are stopping.
         """
-        names = {name for name, (state, _) in self.regions().items() if state is not State.UP}
-        for name, region in self._publisher.status.regions.items():
-            if region.state is State.DRAINING:
-                names.add(name)
-        return names
-
-    def services(self) -> dict[str, RegionStatus]:
-        """Return the forced states by `service@region`, as in `Status.services`."""
-        return forced_services(self.overrides, self._plans.plan, self._context.now_ms())
+        names = {name for name, one in self.draining().items() if not isinstance(one, Hold)}
+        regions = self._publisher.status.regions
+        return names | {name for name in regions if regions[name].state is State.DRAINING}
 
     def claims(self, claims: Mapping[str, Claims]) -> Mapping[str, Claims]:
         """Return `claims` with the overrides for their names, as in `Status.claims`."""
@@ -368,9 +358,6 @@ class OverrideControl(Component):
         """Return the factors that overrides apply to the weights of servers."""
         return {key: weight.factor for key, weight in self._by_server().weights.items()}
 
-    def _by_region(self) -> dict[str, StateOverride]:
-        return overrides_by_region(self.overrides, self._plans.plan.regions, self._context.now_ms())
-
     def _by_server(self) -> ServerOverrides:
         """Return the overrides of this node's servers. This runs often, so the result is cached."""
         plan = self._plans.plan
@@ -384,23 +371,6 @@ class OverrideControl(Component):
     def region_weights(self) -> dict[str, Factor]:
         """Return the weights that overrides set, by region and by `service@region`."""
         return weight_factors(self.overrides.weights(self._context.now_ms()), self._plans.plan)
-
-    def with_session_shares(
-        self, regions: Mapping[str, RegionStatus]
-    ) -> Mapping[str, RegionStatus]:
-        """Return `regions` with the share of its sessions that each of them still serves."""
-        now_ms = self._context.now_ms()
-        return apply_session_shares(self.overrides, self._plans.plan, regions, now_ms)
-
-    def draining(self, *, has_servers: bool) -> str:
-        """Return why an override drains this region node; "" if none does."""
-        if not self._context.region:
-            return ""
-        override = self.overrides.of_region(self._context.region, self._context.now_ms())
-        if override is None or requested_state(override) is State.UP:
-            return ""
-        # The self-report "draining" would end the alert about a region that has no servers yet.
-        return "" if isinstance(override, Hold) and not has_servers else override.text
 
     def of_node(self) -> Drain | ForceUp | None:
         """Return the override that drains this region node alone, or forces it up.
@@ -417,17 +387,6 @@ class OverrideControl(Component):
             return override
         return None
 
-    def sessions(self) -> tuple[float, float | None]:
-        """Return how this region node treats its sticky sessions during a drain.
-
-        Returns:
-            The share of its sessions that it still serves, and for how many more seconds it serves
-            them. None means that it serves them until they end.
-        """
-        now_ms = self._context.now_ms()
-        override = self.overrides.of_region(self._context.region, now_ms)
-        return session_share(override, now_ms), sessions_end_in_s(override, now_ms)
-
     # Status and metrics
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
@@ -441,7 +400,7 @@ class OverrideControl(Component):
         errors = self._failing_checks()
         if not errors:
             return []
-        targets = {name: (override, name) for name, override in self._by_region().items()}
+        targets = {name: (override, name) for name, override in self.by_region().items()}
         for key, override in self._by_server().states.items():
             targets[str(key)] = (override, f"{key.server} in {self._context.region}")
         return [(*targets[key], error) for key, error in errors.items() if key in targets]
@@ -460,7 +419,7 @@ class OverrideControl(Component):
         if override.action != "drain" or target.pool or target.service:
             return override
         region = self._publisher.status.regions.get(override.target)
-        if region is not None and not region.session_share:  # see `without_sessions`
+        if region is not None and not region.session_share:  # see `pairs_without_sessions`
             override = replace(override, sessions_end_in_s=0.0)
         members = self._members.alive(time.monotonic())
         nodes = [each for each in members if each.region and matches(override.target, each.region)]

@@ -1,24 +1,20 @@
-"""Applies overrides to the regions, services and servers of a Plan."""
+"""Finds the overrides of a Plan's servers, weights and claimed names. resolution.py has the states."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import replace
 from typing import NamedTuple, TypeVar
 
 from gslb.health.overrides import (
-    Hold,
     Override,
     OverrideIndex,
-    Overrides,
     StateOverride,
     Weight,
     requested_state,
-    session_share,
     states_in,
     weights_in,
 )
-from gslb.model import Factor, Plan, RegionStatus, ServerKey, State, service_key
+from gslb.model import Factor, Plan, ServerKey, State, service_key
 from gslb.model.steering import ClaimReadiness, Claims, RegionClaim
 
 _Kind = TypeVar("_Kind", bound=Override)
@@ -39,18 +35,6 @@ def server_keys(plan: Plan) -> list[ServerKey]:
     return [ServerKey(pool.name, server.id) for pool in pools for server in pool.servers]
 
 
-def overrides_by_region(
-    overrides: Overrides, regions: Iterable[str], now_ms: int
-) -> dict[str, StateOverride]:
-    """Return the override that sets the state of each region, for those that have one."""
-    by_region = {}
-    for name in regions:
-        override = overrides.of_region(name, now_ms)
-        if override is not None:
-            by_region[name] = override
-    return by_region
-
-
 def overrides_by_server(active: Collection[Override], region: str, plan: Plan) -> ServerOverrides:
     """Return the overrides of the servers in the Plan of a node of `region`."""
     keys = server_keys(plan) if active else []
@@ -60,27 +44,6 @@ def overrides_by_server(active: Collection[Override], region: str, plan: Plan) -
 
     states, weights = OverrideIndex(states_in(active)), OverrideIndex(weights_in(active))
     return ServerOverrides(by_server(states), by_server(weights))
-
-
-def forced_services(overrides: Overrides, plan: Plan, now_ms: int) -> dict[str, RegionStatus]:
-    """Return the states that overrides force, by `service@region` as in `Status.services`."""
-    # A hold for manual failback is applied later, by `with_holds`.
-    states = (override for override in overrides.states(now_ms) if not isinstance(override, Hold))
-    active = [override for override in states if override.parsed_target.service]
-    if not active:
-        return {}  # this runs four times a second, and there may be thousands of pairs
-    index = OverrideIndex(active)
-    statuses = {}
-    for service in plan.services.values():
-        # A region name follows the services behind it, if all of them have an override.
-        names = service.users or (service.name,)
-        for region in service.regions:
-            override, *others = [index.latest(service_key(name, region.name)) for name in names]
-            if override is not None and None not in others:
-                reason = f"an override forces it for {service.name}: {override.text}"
-                status = RegionStatus(requested_state(override), reason, forced=True)
-                statuses[service_key(service.name, region.name)] = status
-    return statuses
 
 
 def weight_factors(weights: Iterable[Weight], plan: Plan) -> dict[str, Factor]:
@@ -133,19 +96,3 @@ def apply_to_claims(
         return claim
 
     return {name: tuple(overridden(name, claim) for claim in each) for name, each in claims.items()}
-
-
-def apply_session_shares(
-    overrides: Overrides, plan: Plan, regions: Mapping[str, RegionStatus], now_ms: int
-) -> Mapping[str, RegionStatus]:
-    """Return `regions` with the share of its sessions that each draining region still serves."""
-    if all(session_share(override, now_ms) == 1.0 for override in overrides.states(now_ms)):
-        return regions
-    shares = {
-        name: session_share(override, now_ms)
-        for name, override in overrides_by_region(overrides, plan.regions, now_ms).items()
-    }
-    return {
-        name: replace(status, session_share=shares.get(name, 1.0))
-        for name, status in regions.items()
-    }

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
-from gslb.health.overrides import STATE_SLOT, DelayedFailback, Overrides
+from gslb.health.overrides import DelayedFailback, OverrideIndex, Overrides
 from gslb.model import OverrideTarget, Plan, service_key
 
 
@@ -17,7 +17,8 @@ def failback_drains(
 ) -> Iterator[tuple[str, int]]:
     """Yield the target and the end of each drain for a region or service that has recovered.
 
-    A target that has an operator's override, or is held for manual failback, keeps that instead.
+    A target that has an operator's override, or is held for manual failback, keeps that instead. So
+    do the services in such a region: otherwise they would stay drained after its maintenance.
 
     Args:
         recovered: A region, or `service@region` if only this service was down there.
@@ -25,11 +26,11 @@ def failback_drains(
         overrides: The current overrides.
         now_ms: The time on the node's clock.
     """
+    states = overrides.states(now_ms)
+    index = OverrideIndex(one for one in states if not isinstance(one, DelayedFailback))
     for target, delay_s in _failback_delays(recovered, plan).items():
-        if not delay_s or math.isinf(delay_s):
-            continue
-        existing = overrides.entries.get((target, STATE_SLOT))
-        if existing and existing.is_active(now_ms) and not isinstance(existing, DelayedFailback):
+        parsed = OverrideTarget.parse(target)
+        if not delay_s or math.isinf(delay_s) or index.of_service(parsed.service, parsed.region):
             continue
         yield target, now_ms + int(delay_s * 1000)
 

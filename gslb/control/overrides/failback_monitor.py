@@ -16,8 +16,7 @@ from gslb.common.text import some_names
 from gslb.control.cluster.members import Member, Members
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.overrides.component import OverrideControl
-from gslb.control.overrides.failover_delay import with_clients_kept
-from gslb.control.overrides.lost_pools import find_lost_pools, lost_at_all_nodes, with_lost_pools
+from gslb.control.overrides.lost_pools import find_lost_pools, lost_at_all_nodes, without_pools
 from gslb.control.overrides.manual_failback import (
     RETURN_TOGETHER_S,
     ServingRegions,
@@ -25,12 +24,9 @@ from gslb.control.overrides.manual_failback import (
     Witness,
     expiring_pairs,
     has_manual_failback,
-    held_regions,
     is_confirmed,
     is_lost,
     standbys_of,
-    with_holds,
-    without_sessions,
 )
 from gslb.control.overrides.models import (
     FAILING_MAX,
@@ -46,12 +42,13 @@ from gslb.control.overrides.problems import (
     only_held_left,
     partly_served,
 )
+from gslb.control.overrides.resolution import Facts, common_to_users, resolve
 from gslb.control.plans.component import Plans
 from gslb.health.overrides import Hold
 from gslb.health.regions.region_reports import FRESH_S, VIEW
 from gslb.health.regions.region_view import RegionHealth
 from gslb.health.services.service_view import ServiceHealth
-from gslb.model import OverrideTarget, Plan, Service, State, Status, service_key
+from gslb.model import OverrideTarget, Plan, RegionStatus, Service, State, Status, service_key
 from gslb.model.identifiers import NodeId
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
@@ -65,9 +62,9 @@ log = logging.getLogger("gslb.control")
 
 
 class FailbackMonitor(Component):
-    """Adds the held regions to each Status. At an edge, it also begins the holds.
+    """Times the failover delays. At an edge, it also begins the holds.
 
-    The evaluator calls `evaluate`, and then `last_resort`.
+    The evaluator calls `without_pools`, `evaluate` and `last_resort`, in this order.
     """
 
     def __init__(
@@ -142,10 +139,14 @@ class FailbackMonitor(Component):
 
     # Evaluation
 
-    def evaluate(self, status: Status, now: float) -> Status:
-        """Return the Status with the held regions, including those whose clients it has just moved."""
+    def without_pools(self, health: Status, now: float) -> dict[str, RegionStatus]:
+        """Return the health of the services that other regions report to have no pool left."""
         self._lost_pools = self._read_lost_pools(now) if self._services else {}
-        status = with_lost_pools(status, self._lost_pools)
+        return without_pools(health, self._lost_pools)
+
+    def evaluate(self, facts: Facts, status: Status, now: float) -> tuple[Facts, Status]:
+        """Return the facts with patience and with the holds that must begin now, and their Status."""
+        status = resolve(facts, status)
         lost = {
             (service.name, region.name)
             for service in self._services
@@ -163,29 +164,29 @@ class FailbackMonitor(Component):
         if self._context.role == "edge":
             self._begin_holds(status, now)
             self._settle_own_holds(status, now)
-            status = self._with_held(status)
             failovers_in_s = self._serving.failovers_in_s
         else:
             self._report_lost_pools(status, now)
-            status = self._with_held(status)
             status = replace(status, forwards_without_hold=self._find_unheld_forwards(status, now))
             failovers_in_s = self._failovers_at_edges(status, now)
         if begun := failovers_in_s.keys() - status.failovers_in_s.keys():
             self._announce_delays(begun)
         kept = failovers_in_s.keys() | self._serving.undecided
-        status = with_clients_kept(status, kept, self._plans.plan.services.values())
+        overrides = self._overrides.active()
+        if kept or overrides != facts.overrides:
+            facts = replace(facts, overrides=overrides, kept=kept)
+            status = resolve(facts, status)
         standbys = {service.name: standbys_of(service, status) for service in self._services}
-        return replace(status, failovers_in_s=failovers_in_s, standbys=standbys)
+        return facts, replace(status, failovers_in_s=failovers_in_s, standbys=standbys)
 
     def _begin_holds(self, status: Status, now: float) -> None:
-        status = self._with_held(status)
         self._serving.learn(self._failovers_at_edges(status, now))
         failing_since = {
             service_key(*pair): since
             for pair in self._lost
             if (since := self._failing_since(*pair, status, now)) is not None
         }
-        active = self._overrides.overrides.active(self._context.now_ms())
+        active = self._overrides.active()
         targets = self._serving.observe(
             self._services,
             status,
@@ -346,13 +347,6 @@ class FailbackMonitor(Component):
     def _count_clients(self) -> int:
         return self._plans.series.total(self._context.scoreboard.counters, *_CLIENT_COUNTERS)
 
-    def _with_held(self, status: Status) -> Status:
-        services = self._plans.plan.services
-        active = self._overrides.overrides.active(self._context.now_ms())
-        held = held_regions(services, active) if self._services else {}
-        status = replace(with_holds(status, active, services.values()), held=held)
-        return without_sessions(status, active, services, self._context.region)
-
     def _settle_own_holds(self, status: Status, now: float) -> None:
         """Share or withdraw the drains that only this edge has, as soon as it can tell."""
         holds = self._unconfirmed_holds()
@@ -379,7 +373,7 @@ class FailbackMonitor(Component):
                 self._overrides.settle_hold(hold, is_confirmed=confirmed)
 
     def _unconfirmed_holds(self) -> dict[str, Hold]:
-        active = self._overrides.overrides.active(self._context.now_ms())
+        active = self._overrides.active()
         return {one.target: one for one in active if isinstance(one, Hold) and not one.is_confirmed}
 
     def _is_seen_by_others(self, target: OverrideTarget) -> bool:
@@ -399,12 +393,8 @@ class FailbackMonitor(Component):
 
     def last_resort(self) -> dict[str, tuple[str, ...]]:
         """Return the entries of `Status.last_resort` that keep clients where they were."""
-        kept = dict(self._serving.last_resort)
-        if kept:
-            for service in self._plans.plan.services.values():
-                if service.users and service.users[0] in kept:
-                    kept[service.name] = kept[service.users[0]]
-        return kept
+        kept = self._serving.last_resort
+        return kept | common_to_users(self._plans.plan, kept)
 
     def report(self) -> Mapping[str, object]:
         report: dict[str, object] = {}

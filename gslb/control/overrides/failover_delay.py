@@ -14,10 +14,7 @@ and not for the time in which the checks already pass again, so that `fall` and 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable
-from dataclasses import dataclass, replace
-
-from gslb.model import Service, State, Status, service_key
+from dataclasses import dataclass
 
 RECOVERY_RATE = 0.25
 # No more time counts at once, because this node may have been paused. By default, a failure is
@@ -45,27 +42,3 @@ class FailureTimer:
 
     def failed_s(self, now: float) -> float:
         return max(0.0, self._failed_s - RECOVERY_RATE * (now - self._counted_until))
-
-
-def with_clients_kept(
-    status: Status, delayed: Collection[str], services: Iterable[Service]
-) -> Status:
-    """Steer each `service@region` of `delayed` as if it were up.
-
-    The region itself stays down, for the alerts and for other services. Its region name stays, too,
-    because that would take redirected clients to the standby.
-    """
-    if not delayed:
-        return status
-    by_pair = dict(status.services)
-    for service in services:
-        for region in service.regions:
-            users = service.users or (service.name,)
-            if not any(service_key(user, region.name) in delayed for user in users):
-                continue
-            health = status.of(service.name, region.name)
-            if health is not None and health.state is not State.UP and not health.forced:
-                reason = f"kept for `failover_delay`, but {health.state.value}: {health.reason}"
-                kept = replace(health, state=State.UP, reason=reason, changes_in_s=0.0)
-                by_pair[service_key(service.name, region.name)] = kept
-    return replace(status, services=by_pair)

@@ -9,7 +9,6 @@ decides. The loss of one pool of a split doesn't count, because the others take 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
 
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.self_report import usable_counts
@@ -49,12 +48,14 @@ def lost_at_all_nodes(reports: Sequence[Iterable[LostPool]]) -> Iterator[LostPoo
             yield max(rows, key=lambda row: (not row.is_last, row.since_ms))
 
 
-def with_lost_pools(status: Status, lost: Mapping[tuple[str, str], LostPool]) -> Status:
-    """Take down the services that have no pool left. The keys are a service and a region."""
+def without_pools(
+    status: Status, lost: Mapping[tuple[str, str], LostPool]
+) -> dict[str, RegionStatus]:
+    """Return the health of each `service@region` that is up in `status`, but has no pool left."""
     down = {}
     for (service, region), row in lost.items():
         health = status.of(service, region)
-        if row.is_last and health is not None and health.state is State.UP and not health.forced:
+        if row.is_last and health is not None and health.state is State.UP:
             reason = f"self-report: pool {row.pool} has no servers left"
             down[service_key(service, region)] = RegionStatus(State.DOWN, reason)
-    return replace(status, services={**status.services, **down}) if down else status
+    return down

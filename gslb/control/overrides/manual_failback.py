@@ -3,7 +3,7 @@
 A region is **held** while it has a manual failback for a service, and an override moves its clients:
 a drain, `force down` or a weight of 0. `Status.held` lists these regions, and no client gets one of
 them while there is a choice (see `without_held` in steering/restrictions.py). That includes clients
-with a session: see `without_sessions`.
+with a session: see `pairs_without_sessions`.
 
 An edge sets such a drain in the same evaluation in which it moves the clients, and not when the
 region recovers. By then, the edge may have restarted, or another one may have noticed first.
@@ -23,11 +23,10 @@ from dataclasses import dataclass, field, replace
 from itertools import product
 from typing import NamedTuple
 
-from gslb.control.overrides.failover_delay import FailureTimer, with_clients_kept
+from gslb.control.overrides.failover_delay import FailureTimer
 from gslb.health.overrides import (
     Drain,
     ForceDown,
-    Hold,
     Override,
     OverrideIndex,
     StateOverride,
@@ -36,6 +35,7 @@ from gslb.health.overrides import (
     states_in,
     weights_in,
 )
+from gslb.health.precedence import combine
 from gslb.model import (
     Candidate,
     Client,
@@ -101,7 +101,7 @@ class HoldIndex:
 def held_regions(
     services: Mapping[str, Service], active: Sequence[Override]
 ) -> dict[str, tuple[str, ...]]:
-    """Return `Status.held`, given the active overrides."""
+    """Return `Status.held`, without region names, given the active overrides."""
     if not active:
         return {}
     index = HoldIndex(active)
@@ -121,64 +121,23 @@ def held_regions(
             stamps[region.name] = taken_over or override.stamp
         if stamps:
             held[service.name] = tuple(sorted(stamps, key=stamps.__getitem__))
-
-    # A region name follows the services behind it, if they agree.
-    for service in services.values():
-        if service.users and all(user in held for user in service.users):
-            first, *others = (held[user] for user in service.users)
-            if shared := tuple(name for name in first if all(name in each for each in others)):
-                held[service.name] = shared
     return held
 
 
-def without_sessions(
-    status: Status, active: Sequence[Override], services: Mapping[str, Service], here: str
-) -> Status:
-    """Let no session stay in a held region, unless its drain has `--sessions-until`.
+def pairs_without_sessions(
+    held: Mapping[str, Sequence[str]], active: Sequence[Override]
+) -> set[str]:
+    """Return each held `service@region`, unless its drain has `--sessions-until`.
 
-    New clients write to the standby, so whatever an old session wrote here would be lost. If that
-    applies to all its services, the region itself keeps none, which also ends its TCP clients.
-
-    Args:
-        status: With `held`.
-        active: The active overrides.
-        services: All services of the Plan.
-        here: The region of this node; "" at an edge.
+    New clients write to the standby, so whatever an old session wrote here would be lost.
     """
-    if not status.held:
-        return status
     index = HoldIndex(active)
-
-    def keeps_sessions(service: Service, region: str) -> bool:
-        holds = (index.of(name, region) for name in service.users or (service.name,))
-        return any(
-            hold is None or (isinstance(hold, Drain) and hold.sessions_until_ms > hold.since_ms)
-            for hold in holds
-        )
-
-    moved = {
-        (name, region)
-        for name, regions in status.held.items()
-        for region in regions
-        if not keeps_sessions(services[name], region)
+    holds = {service_key(name, one): index.of(name, one) for name in held for one in held[name]}
+    return {
+        key
+        for key, hold in holds.items()
+        if not (isinstance(hold, Drain) and hold.sessions_until_ms > hold.since_ms)
     }
-    vacated = {region for _, region in moved}
-    for name, service in services.items():
-        if not service.home:
-            vacated -= {region for region in service.region_names if (name, region) not in moved}
-
-    regions = {
-        name: replace(health, session_share=0.0) if name in vacated else health
-        for name, health in status.regions.items()
-    }
-    share = 0.0 if here in vacated else status.session_share
-    status = replace(status, regions=regions, session_share=share)
-    by_pair = dict(status.services)
-    for name, region in moved:
-        health = status.of(name, region) or RegionStatus(State.UNKNOWN, session_share=share)
-        if health.session_share:
-            by_pair[service_key(name, region)] = replace(health, session_share=0.0)
-    return replace(status, services=by_pair)
 
 
 def expiring_pairs(services: Iterable[Service], active: Sequence[Override]) -> set[str]:
@@ -191,41 +150,6 @@ def expiring_pairs(services: Iterable[Service], active: Sequence[Override]) -> s
             if override is not None and override.expires_ms:
                 pairs.add(service_key(service.name, region.name))
     return pairs
-
-
-def with_holds(status: Status, active: Iterable[Override], services: Iterable[Service]) -> Status:
-    """Apply the drains that edges have set to a Status that doesn't have them yet.
-
-    Unlike an operator's drain, they don't hide that a region is down, because that must still page.
-    """
-    holds = {override.target: override for override in active if isinstance(override, Hold)}
-    if not holds:
-        return status
-
-    def drained(health: RegionStatus, hold: Hold) -> RegionStatus:
-        if health.state is State.DOWN:
-            return replace(health, session_share=0.0)
-        reason = f"held for manual failback until `gslb undrain {hold.target}`"
-        return RegionStatus(State.DRAINING, reason, forced=True, session_share=0.0)
-
-    regions = {
-        name: drained(health, holds[name]) if name in holds and not health.forced else health
-        for name, health in status.regions.items()
-    }
-    by_pair = dict(status.services)
-    affected = {hold.parsed_target.region for hold in holds.values()}
-    for service in services:
-        for region in (each for each in service.regions if each.name in affected):
-            key = service_key(service.name, region.name)
-            # A region name follows the services behind it, if all of them are held.
-            own = [holds.get(service_key(name, region.name)) for name in service.users]
-            hold = own[0] if own and None not in own else holds.get(key)
-            if hold is None and key in by_pair and not by_pair[key].forced:
-                hold = holds.get(region.name)
-            if hold is not None:
-                health = status.of(service.name, region.name) or RegionStatus(State.UNKNOWN)
-                by_pair[key] = drained(health, hold)
-    return replace(status, regions=regions, services=by_pair)
 
 
 # When a hold begins
@@ -312,7 +236,7 @@ class ServingRegions:
 
         Args:
             services: Those with a manual failback, without region names.
-            status: With all overrides and `held`.
+            status: With all overrides and `held`, but without patience.
             failing_since: For each lost `service@region` that still fails, when that began.
             now: The time in seconds.
             is_isolated: This edge reaches no region, so the states are only the last known ones.
@@ -327,8 +251,8 @@ class ServingRegions:
             for key, delay_s in self._unknown(services, status)
         }
         self.undecided = {key for key, until in self._undecided_until.items() if now < until}
-        status = with_clients_kept(status, self.undecided, services)
-        kept = with_clients_kept(status, self.failovers_in_s, services)
+        status = _with_patience(status, self.undecided)
+        kept = _with_patience(status, self.failovers_in_s)
         before, self.by_service = self.by_service, {}
         self.last_resort = {}
         targets = []
@@ -421,6 +345,15 @@ class ServingRegions:
                 health = status.of(service.name, name)
                 if health is not None and health.state is State.DRAINING and not health.forced:
                     yield service_key(service.name, name)
+
+
+def _with_patience(status: Status, keys: Iterable[str]) -> Status:
+    """Return the Status in which these `service@region` keep their clients. No override decides them."""
+    services = dict(status.services)
+    for target in map(OverrideTarget.parse, keys):
+        if health := status.of(target.service, target.region):
+            services[str(target)] = combine(health, None, 0, is_patient=True)
+    return replace(status, services=services)
 
 
 def usual_regions(service: Service, held: Collection[str]) -> tuple[str, ...]:

@@ -172,7 +172,7 @@ def _region_row(
         name=name,
         state=status.state,
         reason=status.reason,
-        forced=status.forced,
+        forced=bool(status.forced),
         weight=status.traffic_weight.total,
         weight_text=str(status.traffic_weight),
         condition=_condition(facts, name, status),

@@ -394,7 +394,7 @@ def _regions(
                 traffic_weight=traffic_weight,
                 total_weight=round(traffic_weight.total, 4),
                 reason=health.reason,
-                forced=health.forced,
+                forced=bool(health.forced),
                 region_state=region_status.state,
                 evidence=evidence.get(name, {}),
                 selected=name in selected,

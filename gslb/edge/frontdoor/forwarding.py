@@ -147,7 +147,7 @@ class ForwardingProxy(Proxy):
         down = {
             name
             for name, status in world.status.regions.items()
-            if status.state is State.DOWN and not status.forced
+            if status.state is State.DOWN and status.forced is not State.DOWN
         }
         # A request may have had nowhere to go when its region went down: no other one was up, or
         # the hold was still to come. If an operator's drain is that hold, it hides the failure.

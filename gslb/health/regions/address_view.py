@@ -211,7 +211,6 @@ class AddressHealth:
         if not is_supported and self._is_disputed_by_one_host(key, views):
             views = {vantage: state for vantage, state in views.items() if state is State.UP}
         status = decide_status(
-            override=None,
             self_report=None,
             views=views,
             isolated=False,

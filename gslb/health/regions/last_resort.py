@@ -53,7 +53,7 @@ def last_resort(
     for service, key, regions in _failover_groups(services, fences or {}):
         if any(_is_usable(status.of(service.name, name), expired=expired) for name in regions):
             continue
-        names = [name for name in regions if not _is_forced(status.of(service.name, name))]
+        names = [name for name in regions if not _is_forced_down(status.of(service.name, name))]
         answering = _answering_regions(names, health, now)
         if service.when_all_down is WhenAllDown.PRIMARY:
             answering = answering[:1]
@@ -76,11 +76,13 @@ def _failover_groups(
 
 
 def _is_usable(region: RegionStatus | None, *, expired: bool) -> bool:
-    return region is None or (region.state is not State.DOWN and (region.forced or not expired))
+    return region is None or (
+        region.state is not State.DOWN and (bool(region.forced) or not expired)
+    )
 
 
-def _is_forced(region: RegionStatus | None) -> bool:
-    return region is not None and region.forced
+def _is_forced_down(region: RegionStatus | None) -> bool:
+    return region is not None and region.forced is State.DOWN
 
 
 def _answering_regions(names: Collection[str], health: RegionHealth, now: float) -> tuple[str, ...]:

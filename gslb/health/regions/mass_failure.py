@@ -77,9 +77,7 @@ class MassFailureGuard:
         newly_down = {
             name
             for name, status in statuses.items()
-            if status.state is State.DOWN
-            and self._was_not_down(name)
-            and not (status.forced or name in reported)
+            if status.state is State.DOWN and self._was_not_down(name) and name not in reported
         }
         self._down_since = {name: self._down_since.get(name, now) for name in newly_down}
         result = dict(statuses)

@@ -63,7 +63,6 @@ def votes_on(target: _Target, vantages: Mapping[str, Mapping[_Target, _Vote]]) -
 
 def decide_status(
     *,
-    override: tuple[State, str] | None,
     self_report: SelfReportState | None,
     views: Mapping[str, State],
     isolated: bool,
@@ -74,16 +73,15 @@ def decide_status(
     sees_up: bool = False,
     on_its_host: Collection[str] = (),
 ) -> RegionStatus:
-    """Return the status of one region. Its `reason` names the evidence that decided.
+    """Return the health of one region. Its `reason` names the evidence that decided.
 
     Args:
-        override: The state that an operator has set, and the reason for it.
         self_report: The state in the region's fresh self-report, if there is one.
         views: Each observer's fresh view of the region, including that of this node. Only UP and
             DOWN count: one observer must not be able to drain a region.
         isolated: All probes of this node fail, and no fresh peer sees any region up.
         last_good: The state before this node was isolated, or before all evidence became stale.
-        changes_in_s: How soon the evidence could change the state. Ignored under an override.
+        changes_in_s: How soon the evidence could change the state.
         before: This observer's previous result. A vote without a majority changes nothing.
         recovering: This observer's tracker has the region down, but the last probe succeeded. This
             alone doesn't take down a region that was up by other evidence.
@@ -91,8 +89,6 @@ def decide_status(
         on_its_host: The observers on the region's own host. If only they and the region itself see
             it up, the others decide. Pass them only if clients have another region to go to.
     """
-    if override is not None:
-        return RegionStatus(override[0], f"an override forces it: {override[1]}", forced=True)
     votes = {observer: state for observer, state in views.items() if state in _VOTES}
     if self_report is SelfReportState.UP:
         votes[THE_REGION] = State.UP

@@ -1,4 +1,4 @@
-"""Collects what one node knows about all regions, and derives the status of each.
+"""Collects what one node knows about all regions, and derives the health of each.
 
 A failed probe doesn't tell whether the region is at fault, the path to it, or the node that sent
 the probe. So nodes compare their results. This module decides whose results count. quorum.py then
@@ -80,6 +80,7 @@ ISOLATION_MIN_S = 4.5
 RISE_AFTER_ISOLATION = 5
 # The longest time between two probes, as a multiple of their interval.
 ROUND = 1.1
+_NOT_SERVING = frozenset({SelfReportState.DRAINING, SelfReportState.NO_SERVERS})
 _BEST_REPORT_FIRST = tuple(SelfReportState).index  # a sort key
 
 
@@ -167,11 +168,10 @@ class RegionHealth:
         evaluated: The state of each region before the mass failure guard was applied.
         sees_nothing: Whether all probes fail without a response, and no other vantage sees a region
             up. The node's other checks then say nothing about their targets.
-        isolated: Like `sees_nothing`, but false if all regions report that they drain.
+        isolated: Like `sees_nothing`, but false if all regions report that they don't serve.
         split: For each region that some vantages see up and others down, what each of them sees.
         blocked: The regions that only their own host sees up.
         unconfirmed: Those of them that stay up because no other region is confirmed from outside.
-        unforced: The status that each region with an override would have without it.
         suspects: The vantages that see no region up while others do. Their views don't count.
         stale: Whether the last known good state of some region was used.
     """
@@ -197,7 +197,6 @@ class RegionHealth:
     split: dict[str, dict[str, State]] = field(default_factory=dict)
     blocked: set[str] = field(default_factory=set)
     unconfirmed: list[str] = field(default_factory=list)
-    unforced: dict[str, RegionStatus] = field(default_factory=dict)
     _outside_failures: OutsideFailures[str] = field(default_factory=OutsideFailures)
     _isolated_at: float = 0.0
     _reconnected_at: float = -math.inf  # when a region last responded after none did
@@ -382,14 +381,14 @@ class RegionHealth:
         ]
         return min(states, key=_BEST_REPORT_FIRST, default=None)
 
-    def evaluate(
-        self, now: float, overrides: Mapping[str, tuple[State, str]] | None = None
-    ) -> dict[str, RegionStatus]:
-        """Evaluate the status of every region, by the precedence in quorum.py.
+    def evaluate(self, now: float, drained: Collection[str] = ()) -> dict[str, RegionStatus]:
+        """Return the health of every region, by the precedence in quorum.py.
 
         Args:
             now: The time on the monotonic clock.
-            overrides: The state and the reason of each region that has an override.
+            drained: The regions whose nodes drain because an override tells them to. Their
+                self-report "draining" only repeats that, and means that they have servers. They
+                don't count as a place for clients, in `uptimes` and as the reason to leave another.
         """
         reports = self._self_reports(self._fresh_peers(now))
         of_nodes = {name: self._of_serving_nodes(one, now) for name, one in reports.items()}
@@ -406,7 +405,10 @@ class RegionHealth:
         reported = {name: self._best_state(name, reports[name], now) for name in self.names}
         # The regions of a new cluster drain, and fail their probes because they have no
         # certificates yet. That doesn't mean that this node is isolated.
-        all_drain = all(reported[name] is SelfReportState.DRAINING for name in self.observations)
+        all_drain = all(reported[name] in _NOT_SERVING for name in self.observations)
+        for name in drained:
+            if reported.get(name) is SelfReportState.DRAINING:
+                reported[name] = SelfReportState.UP
 
         # The end of an isolation may reset this observer's trackers, so collect the views again.
         vantages = self._views_by_vantage(now)
@@ -417,7 +419,6 @@ class RegionHealth:
 
         self.stale = self.isolated
         self.split = {}
-        self.unforced = {}
         statuses: dict[str, RegionStatus] = {}
         up: dict[str, bool] = {}
 
@@ -426,7 +427,7 @@ class RegionHealth:
         own = [one for one in self.observations.values() if not one.options.is_mirror]
         rounds_s = [observation.round_s for observation in own or self.observations.values()]
         self.mass_failure.together_s = max(rounds_s, default=0.0)
-        self._update_blocked(vantages, now)
+        self._update_blocked(vantages, drained, now)
 
         for name in self.names:
             observation = self.observations.get(name)
@@ -440,28 +441,18 @@ class RegionHealth:
             if silent and observation and not observation.abstains and name in self.last_good:
                 self.stale = True
 
-            # For a region with an override, also compute the status that it would have without it.
-            decide = partial(self._decide, name, report, views, now)
-            status = decide(override=(overrides or {}).get(name))
-            if status.forced:
-                self.unforced[name] = _with_probe_result(
-                    decide(override=None), observation, self.node
-                )
-
-            # Uptimes follow only overrides and actual evidence. An isolated observer can't confirm
-            # that a region is up.
-            if status.forced or not silent:
-                up[name] = status.state is State.UP and (status.forced or not self.isolated)
-
-            if not status.forced and report is not SelfReportState.NO_SERVERS:
+            status = self._decide(name, report, views, now)
+            # Uptimes follow only actual evidence. An isolated observer can't confirm that a region is up.
+            if not silent:
+                up[name] = status.state is State.UP and not (self.isolated or name in drained)
+            if report is not SelfReportState.NO_SERVERS:
                 status = self._with_failure(name, status)
                 if observation is not None and observation.has_stalled:
                     status = with_slowness(status, observation.tracker)
             statuses[name] = status
 
         self.evaluated = {name: status.state for name, status in statuses.items()}
-        forced_out = [name for name, status in statuses.items() if status.forced and not up[name]]
-        self.uptimes.observe(up, forced_out, now)
+        self.uptimes.observe(up, drained, now)
         self.agreed = _agreed_down(vantages, statuses)
         self.unconfirmed = [
             name
@@ -469,7 +460,6 @@ class RegionHealth:
             if name in self.blocked
             and name not in self._outside_failures.since
             and status.state is State.UP
-            and not status.forced
         ]
 
         # Let the guard keep regions in service if all of them have failed at once.
@@ -479,11 +469,21 @@ class RegionHealth:
         probes = self._last_probes(vantages, now)
         statuses = self.mass_failure.apply(statuses, probes, now, reported=self.without_servers)
 
-        # Remember the states for times without evidence. An override says nothing about health.
+        # Remember the states for times without evidence.
         for name, status in statuses.items():
-            if not (status.forced or status.state is State.UNKNOWN):
+            if status.state is not State.UNKNOWN:
                 self.last_good[name] = status.state
         return statuses
+
+    def by_checks(self, name: str) -> tuple[State, str]:
+        """Return what the checks of a region say, and why, even while it keeps its last state."""
+        observation = self.observations.get(name)
+        state = self.evaluated.get(name, State.UNKNOWN)
+        if name in self.without_servers:  # its nodes still answer probes
+            return state, "no servers left"
+        if observation is None:
+            return state, "no other node reaches it"
+        return observation.tracker.state if self.isolated else state, observation.reason
 
     def _of_serving_nodes(self, reports: Mapping[str, SelfReport], now: float) -> list[SelfReport]:
         """Return the fresh reports of a region's serving nodes, or else that of the last probe."""
@@ -509,7 +509,9 @@ class RegionHealth:
         failure = f"last probe from {vantage}: {quoted(failures[vantage])}"
         return replace(status, reason=f"{status.reason}; {failure}")
 
-    def _update_blocked(self, vantages: Mapping[str, Mapping[str, State]], now: float) -> None:
+    def _update_blocked(
+        self, vantages: Mapping[str, Mapping[str, State]], drained: Collection[str], now: float
+    ) -> None:
         """Find the regions that only their own host sees up, as behind a wrong firewall rule.
 
         Such a region goes down only if there is a *witness*: a vantage that reaches a serving
@@ -530,6 +532,7 @@ class RegionHealth:
             if state is State.UP
             and vantage not in self.shared_hosts.get(name, ())
             and self.evaluated.get(name, State.UP) is State.UP
+            and name not in drained
         }
         failing = (
             name
@@ -540,12 +543,7 @@ class RegionHealth:
         self._outside_failures.update(failing if len(self.blocked) == 1 else (), now)
 
     def _decide(
-        self,
-        name: str,
-        report: SelfReportState | None,
-        views: Mapping[str, State],
-        now: float,
-        override: tuple[State, str] | None,
+        self, name: str, report: SelfReportState | None, views: Mapping[str, State], now: float
     ) -> RegionStatus:
         # If two hosts lose the link between them, each sees the other's region down, and the votes
         # are tied. A tie usually keeps the previous state. But the hosts may have different
@@ -557,7 +555,6 @@ class RegionHealth:
         is_overruled = self._outside_failures.decides(name, round_s, now, was_down=was_down)
         decide = partial(
             decide_status,
-            override=override,
             self_report=report,
             views=views,
             before=None if is_mutual else self.evaluated.get(name),

@@ -38,7 +38,7 @@ from gslb.health.services.reports import (
     write_report,
 )
 from gslb.health.tracker import Tracker
-from gslb.model import RegionStatus, Service, State
+from gslb.model import RegionStatus, State
 from gslb.model.identifiers import is_region_node, service_key
 
 # At most this many nodes check a service in one region.
@@ -261,17 +261,12 @@ class ServiceHealth:
         """Return the pairs that are down or in doubt (with `changes_in_s`).
 
         Args:
-            regions: The status of each region. If it is down or has an override, that takes
-                precedence, and its services are left out.
+            regions: The health of each region. The services of one that is down are left out.
             suspects: The vantages whose views don't count.
             isolated: Whether this node reaches no region.
         """
         own = self.vantage not in suspects
-        open_regions = {
-            name
-            for name, status in regions.items()
-            if not status.forced and status.state is not State.DOWN
-        }
+        open_regions = {name for name, status in regions.items() if status.state is not State.DOWN}
 
         inputs = {*suspects}, isolated, open_regions
         if inputs == self._last_inputs and not self._changed_pairs:
@@ -321,7 +316,6 @@ class ServiceHealth:
         )
 
         status = decide_status(
-            override=None,
             self_report=None,
             views=states,
             isolated=isolated,
@@ -366,7 +360,6 @@ class ServiceHealth:
             states[self.vantage] = State.DOWN
 
         status = decide_status(
-            override=None,
             self_report=None,
             views=states,
             isolated=False,
@@ -462,37 +455,21 @@ class ServiceHealth:
 
     def statuses(
         self,
-        services: Iterable[Service],
+        services: Collection[str],
         regions: Mapping[str, RegionStatus],
         evaluated: Mapping[Pair, RegionStatus],
     ) -> dict[str, RegionStatus]:
-        """Return `Status.services` by checks alone. `evaluated` is the result of `evaluate`.
+        """Return the health of each `service@region` that is down or in doubt.
 
-        The host name of a region has no check of its own. It gets a status only where all the
-        services that use it (`Service.users`) are down or in doubt.
+        `evaluated` is the result of `evaluate`. Only those of `services` are returned.
         """
         statuses: dict[str, RegionStatus] = {}
-        if not evaluated:
-            return statuses
-
-        affected = {pair[0] for pair, checked in self.shared.items() if checked in evaluated}
-        for service in services:
-            names = service.users or (service.name,)
-            if not affected.issuperset(names):
-                continue
-            for region in service.regions:
-                pairs = [(name, region.name) for name in names]
-                checked_pairs = [self.shared.get(pair, pair) for pair in pairs]
-                if not all(pair in evaluated for pair in checked_pairs):
-                    continue
-
-                results = [evaluated[pair] for pair in checked_pairs]
-                # The name is down in this region only if all services behind it are.
-                is_down = all(result.state is State.DOWN for result in results)
-                status = results[0] if is_down else regions[region.name]
-                if any(result.changes_in_s is not None for result in results):
+        for (service, region), checked in self.shared.items() if evaluated else ():
+            if service in services and (result := evaluated.get(checked)):
+                status = result if result.state is State.DOWN else regions[region]
+                if result.changes_in_s is not None:
                     status = replace(status, changes_in_s=0.0)
-                statuses[service_key(service.name, region.name)] = status
+                statuses[service_key(service, region)] = status
         return statuses
 
 

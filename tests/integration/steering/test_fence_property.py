@@ -171,7 +171,7 @@ def random_status(random, plan, generation):
     def region_status():
         return RegionStatus(
             random.choice((State.UP, State.UP, State.DOWN, *State)),
-            forced=random.random() < 0.3,
+            forced=random.choice((*[None] * 7, State.UP, State.DRAINING, State.DOWN)),
             traffic_weight=traffic_weight_with(health=random.choice((1.0, 1.0, 0.5, 0.0))),
             session_share=random.choice((1.0, 1.0, 0.0)),
         )

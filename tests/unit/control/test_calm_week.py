@@ -26,6 +26,7 @@ from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.health.traffic_monitor import TrafficMonitor
 from gslb.control.overrides.problems import forgotten_overrides
+from gslb.control.overrides.resolution import Facts, resolve_regions
 from gslb.control.problems import component as problem_list
 from gslb.control.traffic.sampler import TrafficSampler
 from gslb.control.traffic.summary import PoolSample, TrafficSample
@@ -369,7 +370,7 @@ class Shop:
         self.health.configure([*REGIONS], ProbeOptions())
         self.members.connected_at = self.now
         self.orders = Overrides("edge-1")
-        self.out = {}
+        self.out = set()
         self.regions = RegionMonitor(context, plans, self.publisher, self.members, lambda: None)
         self.regions.health = self.health
         self.problems = problem_list.ProblemList(
@@ -408,7 +409,7 @@ class Shop:
                 author="ada",
                 now_ms=at * 1000,
             )
-        self.out = {"us-east": (State.DRAINING, "disks")} if DRAIN <= at < DRAIN + HOUR else {}
+        self.out = {"us-east"} if DRAIN <= at < DRAIN + HOUR else set()
         observer, region = LOSSES.get(at, ("", ""))
         self.observe(dead, observer, region, restarts=at == RESTART)
         for node in self.nodes:
@@ -453,7 +454,9 @@ class Shop:
                 {"region": name, "state": "up", "regions": view(name)},
                 now,
             )
-        self.publisher.status = Status(regions=health.evaluate(now, self.out))
+        regions = health.evaluate(now, self.out)
+        facts = Facts(None, regions, overrides=self.orders.active(self.at * 1000))
+        self.publisher.status = Status(regions=resolve_regions(facts))
 
 
 @pytest.mark.slow

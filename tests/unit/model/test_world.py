@@ -4,7 +4,7 @@ from gslb.model import State
 from gslb.model.world import RegionStatus, Status
 
 UP = RegionStatus(State.UP)
-DOWN = RegionStatus(State.DOWN, "an operator", forced=True)
+DOWN = RegionStatus(State.DOWN, "an operator", forced=State.DOWN)
 
 
 def test_service_status_takes_precedence_over_region_status():

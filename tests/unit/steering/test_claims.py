@@ -70,5 +70,5 @@ def test_an_override_and_the_share_of_a_claim_apply_to_its_name():
         "ab", RegionStatus(State.UP, traffic_weight=traffic_weight_with(slow_start=0.5))
     )
     status = status_for_claims(service, Status(regions=regions))
-    assert status.of("*.test", "a") == RegionStatus(State.DOWN, "", forced=True)
+    assert status.of("*.test", "a") == RegionStatus(State.DOWN, "", forced=State.DOWN)
     assert traffic_weight_of(service, "b", status).total == 0.25

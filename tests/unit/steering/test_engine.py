@@ -55,7 +55,7 @@ def status(forced: str = "", **states: State | RegionStatus) -> Status:
         regions={
             name: state
             if isinstance(state, RegionStatus)
-            else RegionStatus(state, "told", forced=name in forced.split())
+            else RegionStatus(state, "told", state if name in forced.split() else None)
             for name, state in states.items()
         }
     )
@@ -594,7 +594,7 @@ def test_steering_key_tracks_region_state_but_ignores_reason_text() -> None:
     for other, same in (
         (RegionStatus(State.UP, "3 of 3"), True),
         (RegionStatus(State.DOWN, "2 of 2"), False),
-        (RegionStatus(State.UP, "2 of 2", forced=True), False),
+        (RegionStatus(State.UP, "2 of 2", forced=State.UP), False),
         (RegionStatus(State.UP, "2 of 2", changes_in_s=2.0), False),
     ):
         assert (
@@ -607,7 +607,7 @@ def test_forcing_a_failed_service_down_alters_the_steering_key() -> None:
     """If all regions are down, answers avoid those that are forced down."""
     failed, forced = (
         Status(services={"www@eu": RegionStatus(State.DOWN, forced=forced)})
-        for forced in (False, True)
+        for forced in (None, State.DOWN)
     )
     assert engine.steering_key(failed) != engine.steering_key(forced)
 

@@ -97,7 +97,7 @@ def test_a_service_whose_check_is_in_doubt_keeps_the_share_of_its_region():
     assert totals(status_with(WeightEvidence(0.25), {"eu": HALF}, outage=in_doubt))[1] == 0.175
 
 
-@pytest.mark.parametrize("health", [replace(UP, forced=True), RegionStatus(State.DOWN)])
+@pytest.mark.parametrize("health", [replace(UP, forced=State.UP), RegionStatus(State.DOWN)])
 def test_evidence_changes_nothing_for_an_override_or_a_region_that_is_down(health):
     evidence = WeightEvidence(0.25, 0.1, FAILING, {"always": FAILING})
     status = status_with(evidence, health=health)

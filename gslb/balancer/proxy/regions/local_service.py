@@ -148,7 +148,7 @@ def is_last_resort(
 
     # A service's check must keep failing, and an override for the service holds.
     own = status.of(name, regions.here)
-    is_removed = own is not None and own.forced and own.state is not State.UP
+    is_removed = own is not None and own.forced in {State.DRAINING, State.DOWN}
     if request.is_check or is_removed:
         return False
     if has_failed_elsewhere:

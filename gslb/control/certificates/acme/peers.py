@@ -156,7 +156,7 @@ def drain_services(
         services: All services.
         names: The names that get certificates.
         missing: The result of `missing_in_regions`.
-        regions: The status of each region.
+        regions: The health of each region.
         statuses: `Status.services` by health. The result replaces it.
     """
     result = dict(statuses)
@@ -172,8 +172,6 @@ def drain_services(
             health = regions.get(region.name)
             if health is None or health.state is State.DOWN:
                 continue
-            status = statuses.get(key, health)
-            if not status.forced:
-                reason = f"it has no certificate for {service.name} yet"
-                result[key] = replace(status, state=State.DRAINING, reason=reason)
+            reason = f"it has no certificate for {service.name} yet"
+            result[key] = replace(statuses.get(key, health), state=State.DRAINING, reason=reason)
     return result

@@ -58,9 +58,11 @@ def after_override(
                 current, traffic_weight=replace(current.traffic_weight, weight=Factor(weight))
             )
         if action == "auto":
-            return replace(current, state=by_health(region), forced=False)
+            return replace(current, state=by_health(region), forced=None)
         return replace(
-            current, state=State.DRAINING if action == "drain" else State(action), forced=True
+            current,
+            state=State.DRAINING if action == "drain" else State(action),
+            forced=State.DRAINING if action == "drain" else State(action),
         )
 
     pattern = str(target)

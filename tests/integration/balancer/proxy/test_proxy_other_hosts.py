@@ -275,7 +275,7 @@ async def test_no_other_route_reaches_the_servers_of_a_service_that_is_held(east
 
 
 async def test_a_hold_on_one_service_applies_to_all_hosts_of_its_route(east):
-    held = RegionStatus(State.DRAINING, forced=True, session_share=0.0)
+    held = RegionStatus(State.DRAINING, forced=State.DRAINING, session_share=0.0)
     status = Status(regions=UP, held={WWW: ("east",)}, services={f"{WWW}@east": held})
     get = await east(status, failback="manual")
     assert await get(APEX) == f"west shop {APEX}"

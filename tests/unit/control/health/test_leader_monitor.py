@@ -76,7 +76,7 @@ class Edge:
                 )
         status = Status(1, self.regions, services=self.checks.evaluate(self.regions, 1.0))
         self.world = World(
-            self.plan, replace(status, leaders=self.leaders.evaluate(status, {}, 1.0))
+            self.plan, replace(status, leaders=self.leaders.evaluate(status, None, 1.0))
         )
         self.publisher.status = self.world.status
         return self
@@ -150,7 +150,7 @@ def test_an_edge_that_has_never_known_a_leader_answers_servfail(start, passes, a
     assert (edge.answer, edge.alerts) == ("SERVFAIL", [alert])
 
 
-@pytest.mark.parametrize("forced", [False, True])
+@pytest.mark.parametrize("forced", [None, State.DRAINING, State.DOWN])
 @pytest.mark.parametrize("state", [State.DOWN, State.DRAINING])
 def test_neither_the_state_of_its_region_nor_an_override_moves_the_name_to_a_standby(
     start, state, forced
@@ -160,14 +160,14 @@ def test_neither_the_state_of_its_region_nor_an_override_moves_the_name_to_a_sta
         "west": RegionStatus(
             state, forced=forced, traffic_weight=traffic_weight_with(slow_start=0.0)
         ),
-        "east": RegionStatus(State.UP, forced=True),
+        "east": RegionStatus(State.UP, forced=State.UP),
     }
     assert (edge.sees(west=True, east=False).answer, edge.alerts) == ("west", [])
 
 
 def test_force_down_decides_a_split_brain(start):
     edge = start().sees(west=True, east=False).sees(east=True)
-    edge.regions["west"] = RegionStatus(State.DOWN, forced=True)
+    edge.regions["west"] = RegionStatus(State.DOWN, forced=State.DOWN)
     assert (edge.sees().answer, edge.alerts) == ("east", ["several_leaders"])
 
 

@@ -126,7 +126,7 @@ def test_the_views_of_others_come_with_their_reports(monitor):
     }
 
 
-def test_region_override_does_not_log_dead_services_as_recovered(monitor, caplog):
+def test_a_draining_region_does_not_log_dead_services_as_recovered(monitor, caplog):
     caplog.set_level("INFO", logger="gslb.control")
 
     def said(west):
@@ -137,7 +137,7 @@ def test_region_override_does_not_log_dead_services_as_recovered(monitor, caplog
     for _ in range(3):
         monitor._record_result(("www.example.com", "west"), ProbeResult(False, "status 503"), 1.0)
     assert said(RegionStatus(State.UP)) == ["services are down in region west: www.example.com"]
-    assert said(RegionStatus(State.DRAINING, forced=True)) == []
+    assert said(RegionStatus(State.DRAINING)) == []
     assert said(RegionStatus(State.UP)) == []
     for second in range(20):
         monitor._record_result(

@@ -59,6 +59,9 @@ class Node:
     def receive_from(self, other):
         hear(self.members, other.name, other.overrides.report(), 0.0)
 
+    def regions(self):
+        return {name: (one.kind, one.text) for name, one in self.overrides.by_region().items()}
+
     def reported(self):
         return self.overrides.report().get("overrides", [])
 
@@ -67,16 +70,15 @@ def test_an_override_applies_at_once_without_other_nodes(new_node):
     node = Node(new_node)
     node.apply("us-east", "drain")
     assert node.applied == 1
-    assert node.overrides.regions() == {"us-east": (State.DRAINING, "x, set by ada")}
+    assert node.regions() == {"us-east": ("drain", "x, set by ada")}
     node.apply("us-east", "auto")
-    assert (node.applied, node.overrides.regions()) == (2, {})
+    assert (node.applied, node.regions()) == (2, {})
 
 
 def test_the_drain_of_an_operator_named_failback_is_no_hold(new_node):
     node = Node(new_node)
     node.api.apply(override_request("eu-*", "drain", author="failback"))
-    assert node.overrides.sessions() == (1.0, None)
-    assert node.overrides.draining(has_servers=False) == "set by failback"
+    assert node.regions() == {"eu-west": ("drain", "set by failback")}
 
 
 def test_an_alias_stands_for_its_service(new_node):
@@ -84,7 +86,7 @@ def test_an_alias_stands_for_its_service(new_node):
     node.apply("blog.example.com@us-east", "drain")
     assert [override["target"] for override in node.reported()] == ["www.example.com@us-east"]
     node.apply("x.apps.example.com@us-east", "auto")
-    assert node.overrides.services() == {}
+    assert node.overrides.active() == []
 
 
 def test_with_own_keys_a_region_node_accepts_overrides_for_its_region_only(new_node):
@@ -118,7 +120,7 @@ def test_overrides_survive_a_restart(new_node):
     node.apply("us-east", "drain", duration=3600)
     again = Node(new_node)
     assert again.overrides.servers() == {"web/web-1": (State.DOWN, "x, set by ada")}
-    assert again.overrides.regions().keys() == {"us-east"}
+    assert again.regions().keys() == {"us-east"}
 
 
 def test_a_pattern_that_would_take_for_ever_is_dropped_from_the_disk_and_the_rest_holds(new_node):
@@ -129,7 +131,7 @@ def test_a_pattern_that_would_take_for_ever_is_dropped_from_the_disk_and_the_res
     node.directory.save("overrides", node.directory.load("overrides") | {"overrides": rows})
     again = Node(new_node)
     assert [override["target"] for override in again.reported()] == ["us-east"]
-    assert again.overrides.regions().keys() == {"us-east"}
+    assert again.regions().keys() == {"us-east"}
 
 
 def test_overrides_propagate_and_the_newest_wins(new_node):
@@ -137,10 +139,10 @@ def test_overrides_propagate_and_the_newest_wins(new_node):
     second = Node(new_node, "edge-1")
     first.apply("us-east", "drain")
     second.receive_from(first)
-    assert (second.applied, second.overrides.regions()) == (1, first.overrides.regions())
+    assert (second.applied, second.regions()) == (1, first.regions())
     second.apply("us-east", "up")
     first.receive_from(second)
-    assert first.overrides.regions()["us-east"][0] is State.UP
+    assert first.regions()["us-east"][0] == "up"
     first.receive_from(second)
     assert first.applied == 2, "the same again is no news"
 
@@ -148,7 +150,7 @@ def test_overrides_propagate_and_the_newest_wins(new_node):
 def test_an_override_expires(new_node):
     node = Node(new_node)
     node.apply("us-east", "drain", duration=0.05)
-    until(lambda: not node.overrides.regions(), 60, "the override expires")
+    until(lambda: not node.regions(), 60, "the override expires")
 
 
 @pytest.mark.parametrize(
@@ -200,6 +202,15 @@ def test_a_service_keeps_a_region_for_new_clients(new_node):
     node.apply("us-east", "drain")  # as few regions as before
 
 
+def test_the_name_of_a_region_is_no_target(new_node):
+    node = Node(new_node)
+    plan = node.plans.plan
+    name = replace(plan.services["www.example.com"], name="eu.example.com", home="eu-west")
+    node.plans.plan = replace(plan, services={**plan.services, name.name: name})
+    with pytest.raises(ChangeRefused, match="unknown target"):
+        node.apply("eu.example.com@eu-west", "down")
+
+
 def test_a_drain_says_how_long_resolvers_may_send_clients(new_node):
     node = Node(new_node)
     ends_in_s = {
@@ -228,27 +239,6 @@ def test_changes_are_logged(new_node, caplog):
     ]
 
 
-def test_a_region_name_follows_the_services_behind_it_if_they_agree(new_node):
-    node = Node(new_node)
-    plan = node.plans.plan
-    www = plan.services["www.example.com"]
-    users = {
-        "eu.example.com": ("www.example.com",),
-        "all.example.com": ("www.example.com", "api.example.com"),
-    }
-    names = {
-        name: replace(www, name=name, home="eu-west", users=service_users)
-        for name, service_users in users.items()
-    }
-    node.plans.plan = replace(plan, services={**plan.services, **names})
-    node.apply("www.example.com@eu-west", "down")
-    assert node.overrides.services().keys() == {"www.example.com@eu-west", "eu.example.com@eu-west"}
-    node.apply("api.example.com@eu-west", "down")
-    assert "all.example.com@eu-west" in node.overrides.services()
-    with pytest.raises(ChangeRefused, match="unknown target"):
-        node.apply("eu.example.com@eu-west", "down")
-
-
 # Sessions
 
 
@@ -256,17 +246,6 @@ def test_a_drain_says_until_when_sessions_stay(new_node):
     node = Node(new_node)
     (row,) = node.apply("eu-west", "drain", sessions_until=3600.0)["overrides"]
     assert 3590 < row["sessions_end_in_s"] <= 3600
-    share, left_s = node.overrides.sessions()
-    assert (share, round(left_s, -1)) == (1.0, 3600)
-    node.apply("ap-south", "drain", sessions_until=0.0)
-    regions = node.overrides.with_session_shares(STATUS.regions)
-    assert {name: region.session_share for name, region in regions.items()} == {
-        "eu-west": 1,
-        "us-east": 1,
-        "ap-south": 0,
-    }
-    node.apply("eu-west", "down")
-    assert node.overrides.sessions() == (0.0, 0.0)
 
 
 @pytest.mark.parametrize(

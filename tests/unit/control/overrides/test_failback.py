@@ -35,8 +35,7 @@ def test_a_manual_failback_does_not_begin_with_the_recovery():
 
 def test_it_replaces_an_earlier_delay_and_never_a_wait_or_the_override_of_an_operator():
     assert "eu" in drains("eu", "delayed_failback")
-    assert "eu" not in drains("eu", "hold")
-    assert "eu" not in drains("eu", "drain")
+    assert drains("eu", "hold") == drains("eu", "drain") == drains("www@eu", "drain") == {}
 
 
 def test_the_delay_of_a_region_spares_its_services_with_a_manual_failback():

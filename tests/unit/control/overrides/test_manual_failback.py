@@ -13,7 +13,6 @@ from gslb.control.overrides.manual_failback import (
     Witness,
     held_regions,
     is_confirmed,
-    with_holds,
 )
 from gslb.health.overrides import Overrides
 from gslb.model import Location, Region, RegionStatus, Service, State, Status
@@ -70,7 +69,7 @@ def drains(*targets, action="hold"):
         ),
         (replace(WWW, chains_by_location={"country JP": (Failover(),)}), status(us=DOWN), []),
         (replace(WWW, chain=(Tiers((("eu", "us"),)), Nearest())), status(ap=DOWN), []),
-        (WWW, status(eu=replace(DOWN, forced=True)), []),
+        (WWW, status(eu=replace(DOWN, forced=State.DOWN)), []),
         (WWW, status(eu=DOWN, us=DOWN, ap=DRAINING), []),
     ],
 )
@@ -162,21 +161,6 @@ def test_only_regions_with_a_manual_failback_wait_in_the_order_of_their_drains()
     assert held_regions({"www": ONLY_EU}, drains("us", "eu", action="drain")) == {"www": ("eu",)}
 
 
-def test_a_region_name_waits_only_if_all_services_behind_it_do():
-    name = replace(WWW, name="eu.example", home="eu", users=("www", "api"))
-    services = {"www": WWW, "api": replace(WWW, name="api"), name.name: name}
-    assert name.name not in held_regions(services, drains("www@eu"))
-    assert held_regions(services, drains("www@eu", "api@eu"))[name.name] == ("eu",)
-
-
-@pytest.mark.parametrize("target", ["eu", "www@eu"])
-def test_a_wait_takes_all_sessions_and_does_not_hide_an_outage(target):
-    recovered = with_holds(status(), drains(target), [WWW]).of("www", "eu")
-    assert (recovered.state, recovered.session_share) == (State.DRAINING, 0.0)
-    down = with_holds(status(eu=DOWN), drains(target), [WWW]).of("www", "eu")
-    assert (down.state, down.forced) == (State.DOWN, False)
-
-
 # Whether the whole cluster waits
 
 LOST_MS = 100_000
@@ -216,6 +200,6 @@ def test_the_hold_of_a_region_does_not_cut_the_delay_of_a_service_short():
 
 def test_the_delay_does_not_bring_clients_back_when_a_drain_expires():
     serving = after_all_were_up(DELAYED)
-    drained = replace(status(eu=replace(DRAINING, forced=True)), held={"www": ("eu",)})
+    drained = replace(status(eu=replace(DRAINING, forced=State.DRAINING)), held={"www": ("eu",)})
     serving.observe([DELAYED], drained, {}, 1.0, is_isolated=False, expiring={"www@eu"})
     assert observe(serving, status(eu=DOWN), 2.0, DELAYED) == ["eu"]

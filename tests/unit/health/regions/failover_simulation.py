@@ -12,7 +12,7 @@ from gslb.common.distance import connect_timeout_s
 from gslb.health.regions.last_resort import last_resort
 from gslb.health.regions.probe_options import ProbeOptions
 from gslb.health.regions.region_view import RegionHealth
-from gslb.model import Location, Region, Service, State, Status, WhenAllDown
+from gslb.model import Location, Region, RegionStatus, Service, State, Status, WhenAllDown
 from tests.support.health.votes import hear_votes
 
 LOST = "r1"
@@ -46,7 +46,7 @@ class Simulation:
     reports: dict[str, tuple[int, dict]] = field(default_factory=dict)
     # by reader and writer, the last report
     heard: dict[tuple[str, str], int] = field(default_factory=dict)
-    forced: dict[str, tuple[State, str]] = field(default_factory=dict)
+    drained: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
         setup = self.setup
@@ -160,7 +160,8 @@ class Simulation:
     def answer_of(self, node: str, mode: WhenAllDown) -> tuple[str, ...]:
         """The regions that an edge answers with, as the steering engine finds them."""
         health = self.health[node]
-        status = Status(regions=health.evaluate(self.now, self.forced))
+        drains = dict.fromkeys(self.drained, RegionStatus(State.DRAINING, forced=State.DRAINING))
+        status = Status(regions=health.evaluate(self.now, self.drained) | drains)
         fallback = last_resort([self.services[mode]], status, health, self.now).get("www.test")
         up = tuple(
             name

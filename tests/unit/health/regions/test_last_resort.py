@@ -64,7 +64,7 @@ def test_a_region_without_servers_is_better_than_a_silent_one(health):
     for mode in (WhenAllDown.ALL, WhenAllDown.PRIMARY, WhenAllDown.LAST_GOOD):
         assert last_resort_of(health, 110.0, mode) == ("us",)
     assert last_resort_of(health, 110.0, WhenAllDown.FALLBACK) == ()
-    assert last_resort_of(health, 110.0, us=RegionStatus(State.DOWN, forced=True)) == ("eu",)
+    assert last_resort_of(health, 110.0, us=RegionStatus(State.DOWN, forced=State.DOWN)) == ("eu",)
 
 
 def test_if_no_region_has_servers_and_all_answer_none_is_preferred(health):
@@ -81,7 +81,7 @@ def test_while_a_region_can_be_used_nothing_replaces_health(health):
 
 
 def test_what_an_operator_forced_down_is_never_used(health):
-    forced = RegionStatus(State.DOWN, forced=True)
+    forced = RegionStatus(State.DOWN, forced=State.DOWN)
     assert last_resort_of(health, 110.0, eu=forced) == ("us", "ap")
     assert last_resort_of(health, 110.0, services={"www.test@us": forced}) == ("eu", "ap")
 
@@ -95,7 +95,8 @@ def test_the_last_known_states_of_an_isolated_node_count_for_the_grace_period(he
         "as before"
     )
     assert (
-        last_resort_of(health, 100.0 + GRACE_PERIOD_S, ap=RegionStatus(State.UP, forced=True)) == ()
+        last_resort_of(health, 100.0 + GRACE_PERIOD_S, ap=RegionStatus(State.UP, forced=State.UP))
+        == ()
     ), "an operator knows better"
 
 
@@ -146,9 +147,9 @@ def test_all_edges_find_the_same_regions_in_every_order_of_losses(seed, store):
     )
     fall.lost |= {"r6"}
     fall.run(GOOD_S + 15.0)
-    fall.forced = {"r7": (State.DRAINING, "new disks")}
+    fall.drained = {"r7"}
     fall.run(5.0)
-    fall.forced = {}
+    fall.drained = set()
     order = rng.sample(["r1", "r2", "r3", "r4", "r5", "r7"], 6)
     for number, name in enumerate(order):
         fall.lost |= {name}

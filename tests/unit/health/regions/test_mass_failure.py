@@ -11,12 +11,9 @@ NAMES = ("eu", "us", "ap", "sa")
 BEGAN = 10.0
 
 
-def statuses_with_down(*down, names=NAMES, forced=()):
+def statuses_with_down(*down, names=NAMES):
     return {
-        name: RegionStatus(
-            State.DOWN if name in down else State.UP, "2 of 2", forced=name in forced
-        )
-        for name in names
+        name: RegionStatus(State.DOWN if name in down else State.UP, "2 of 2") for name in names
     }
 
 
@@ -89,16 +86,6 @@ def test_a_region_that_reports_that_it_has_no_servers_is_down_at_once():
     statuses = up_before().apply(
         statuses_with_down(*NAMES), probes(11.0, **all_failing), 11.0, reported=NAMES
     )
-    assert down_of(statuses) == set(NAMES)
-
-
-def test_an_override_counts_at_once():
-    guard = up_before()
-    forced = ("eu", "us", "ap")
-    assert down_of(
-        guard.apply(statuses_with_down(*forced, forced=forced), probes(1.0), 1.0)
-    ) == set(forced)
-    statuses = guard.apply(statuses_with_down(*NAMES, forced=forced), probes(11.0, sa=BEGAN), 11.0)
     assert down_of(statuses) == set(NAMES)
 
 

@@ -128,7 +128,7 @@ def test_slow_probes_in_quick_succession_move_nobody():
         ([(1, UP), (11, DOWN), (60, RegionStatus(State.DRAINING)), (1, UP)], True, 0.1),
         ([(1, UP), (3, DOWN), (1, UP), (3, DOWN), (1, UP)], True, 1.0),
         ([(60, DOWN), (1, UP)], True, 1.0),
-        ([(1, UP), (11, DOWN), (1, RegionStatus(State.UP, forced=True))], True, 1.0),
+        ([(1, UP), (11, DOWN), (1, RegionStatus(State.UP, forced=State.UP))], True, 1.0),
         ([(1, UP), (11, DOWN), (1, UP)], False, 1.0),
     ],
     ids=[

@@ -11,7 +11,6 @@ UP = State.UP
 DOWN = State.DOWN
 DRAINING = State.DRAINING
 UNKNOWN = State.UNKNOWN
-OVERRIDES = (None, (UP, "maintenance over"), (DOWN, "maintenance"), (DRAINING, "moving"))
 SELF_REPORTS = (None, *SelfReportState)
 VIEWS = [
     {name: view for name, view in zip(("me", "edge-2", "edge-3"), row, strict=True) if view}
@@ -20,9 +19,7 @@ VIEWS = [
 LAST = (None, UP, DOWN)
 
 
-def oracle(override, self_report, views, isolated, last_good) -> State:
-    if override:
-        return override[0]
+def oracle(self_report, views, isolated, last_good) -> State:
     if self_report == "no_servers":
         return DOWN
     if self_report == "draining":
@@ -39,11 +36,10 @@ def oracle(override, self_report, views, isolated, last_good) -> State:
 
 
 def every_combination():
-    for override, self_report, views, isolated, last_good in product(
-        OVERRIDES, SELF_REPORTS, VIEWS, (False, True), LAST
+    for self_report, views, isolated, last_good in product(
+        SELF_REPORTS, VIEWS, (False, True), LAST
     ):
         yield {
-            "override": override,
             "self_report": self_report,
             "views": views,
             "isolated": isolated,
@@ -56,14 +52,13 @@ def test_every_combination_against_the_oracle():
         status = decide_status(**case)
         assert status.state is oracle(**case), case
         assert status.reason
-        assert status.forced is (case["override"] is not None)
 
 
 def test_isolated_node_keeps_the_last_good_state():
     """All my probes fail, nobody else is there: whatever was last known stays, for every region."""
     for last_good in LAST:
         status = decide_status(
-            override=None, self_report=None, views={"me": DOWN}, isolated=True, last_good=last_good
+            self_report=None, views={"me": DOWN}, isolated=True, last_good=last_good
         )
         assert status.state is (last_good or UNKNOWN)
         assert "isolated" in status.reason
@@ -75,7 +70,6 @@ def test_missing_views_do_not_mark_a_region_down():
         for isolated in (False, True):
             for last_good, state in ((UP, UP), (None, UNKNOWN)):
                 status = decide_status(
-                    override=None,
                     self_report=None,
                     views=views,
                     isolated=isolated,
@@ -87,11 +81,7 @@ def test_missing_views_do_not_mark_a_region_down():
 def test_5_one_vantage_point_never_takes_a_region_down():
     for case in every_combination():
         seen = [view for view in case["views"].values() if view in {UP, DOWN}]
-        if (
-            case["override"] is None
-            and case["self_report"] is not SelfReportState.NO_SERVERS
-            and seen.count(DOWN) == 1
-        ):
+        if case["self_report"] is not SelfReportState.NO_SERVERS and seen.count(DOWN) == 1:
             others_up = len(seen) > 1 or case["self_report"] is SelfReportState.UP
             if others_up:
                 assert decide_status(**case).state is not DOWN, case
@@ -104,9 +94,7 @@ def test_self_reported_drain_or_no_servers_overrules_observers():
         (SelfReportState.DRAINING, DRAINING),
     ):
         assert (
-            decide_status(
-                override=None, self_report=self_report, views=views, isolated=False, last_good=UP
-            ).state
+            decide_status(self_report=self_report, views=views, isolated=False, last_good=UP).state
             is state
         )
 
@@ -114,7 +102,7 @@ def test_self_reported_drain_or_no_servers_overrules_observers():
 def test_two_observers_mark_a_region_down_despite_isolation():
     """So that `when_all_down` is reached: isolation is for a node without another witness."""
     status = decide_status(
-        override=None, self_report=None, views={"me": DOWN, "b": DOWN}, isolated=True, last_good=UP
+        self_report=None, views={"me": DOWN, "b": DOWN}, isolated=True, last_good=UP
     )
     assert status.state is DOWN
 
@@ -129,7 +117,6 @@ def test_two_observers_mark_a_region_down_despite_isolation():
 )
 def test_a_tie_keeps_a_region_down_unless_only_one_other_observer_objects(views, sees_up, state):
     status = decide_status(
-        override=None,
         self_report=None,
         views=dict(zip(("me", "b", "c", "d"), views, strict=False)),
         isolated=False,
@@ -148,7 +135,6 @@ def test_a_tie_keeps_a_region_down_unless_only_one_other_observer_objects(views,
         ({"views": {"a": DOWN}}, "a sees it down, and no other observer reports"),
         ({"self_report": SelfReportState.NO_SERVERS}, "self-report: no servers left"),
         ({"views": {"b": DRAINING}}, "no evidence yet"),
-        ({"override": (DOWN, "disk swap")}, "an override forces it: disk swap"),
         (
             {"self_report": SelfReportState.UP, "views": {"a": DOWN}},
             "the 2 observers are tied, so it is considered up; a sees it down",
@@ -158,7 +144,6 @@ def test_a_tie_keeps_a_region_down_unless_only_one_other_observer_objects(views,
 )
 def test_the_reason_names_the_evidence(case, reason):
     plain = {
-        "override": None,
         "self_report": None,
         "views": {},
         "isolated": False,
@@ -167,7 +152,7 @@ def test_the_reason_names_the_evidence(case, reason):
     assert decide_status(**{**plain, **case}).reason == reason
 
 
-def test_the_soonest_change_is_reported_unless_forced():
+def test_the_soonest_change_is_reported():
     plain = {
         "self_report": None,
         "views": {"a": UP},
@@ -175,8 +160,7 @@ def test_the_soonest_change_is_reported_unless_forced():
         "last_good": None,
         "changes_in_s": 0.6,
     }
-    assert decide_status(override=None, **plain).changes_in_s == 0.6
-    assert decide_status(override=(UP, "x"), **plain).changes_in_s is None
+    assert decide_status(**plain).changes_in_s == 0.6
 
 
 @pytest.mark.parametrize(
@@ -192,7 +176,6 @@ def test_the_soonest_change_is_reported_unless_forced():
 )
 def test_other_hosts_decide_about_a_region_that_only_its_own_host_sees_up(views, state):
     status = decide_status(
-        override=None,
         self_report=SelfReportState.UP,
         views=views,
         isolated=False,

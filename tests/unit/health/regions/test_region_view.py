@@ -86,19 +86,16 @@ def test_a_wrong_response_shows_that_this_node_is_not_blind():
     assert set(now_states.values()) == {"down"}  # after the grace period of a mass failure
 
 
-@pytest.mark.parametrize("when", ["before", "within"])
-def test_override_does_not_change_the_last_good_state(when):
-    """Forced down and given back while the node is blind: it is as health last knew it, not as it was forced."""
+def test_a_report_that_only_repeats_a_drain_changes_neither_health_nor_the_last_good_state():
+    """So `gslb undrain` also works at an edge that is isolated by then."""
     regions = healthy()
-    forced = {"eu": (State.DOWN, "new disks")}
-    if when == "before":
-        assert regions.evaluate(2.5, forced)["eu"].state is State.DOWN
+    regions.record_probe("eu", True, "status 503", b'{"state": "draining"}', 2.5)
+    assert regions.evaluate(2.5)["eu"].state is State.DRAINING
+    assert regions.evaluate(2.5, {"eu"})["eu"].state is State.UP
     for tick in range(3, 12):
         probe(regions, tick, eu=False, us=False, ap=False)
-    states(regions, 12)
-    assert regions.isolated
-    assert regions.evaluate(12.5, forced)["eu"].state is State.DOWN
     assert set(states(regions, 13).values()) == {"up"}
+    assert regions.isolated
 
 
 def test_last_good_remembers_who_was_down_before_blindness():
@@ -230,26 +227,21 @@ def test_a_node_that_cannot_probe_a_region_has_no_vote_on_it():
 
 
 @pytest.mark.parametrize(
-    ("is_up", "forced", "good"),
-    [
-        (True, None, NAMES),
-        (False, None, ("us", "ap")),
-        (False, State.UP, NAMES),
-        (True, State.DRAINING, ("us", "ap")),
-    ],
+    ("is_up", "drained", "good"),
+    [(True, (), NAMES), (False, (), ("us", "ap")), (True, {"eu"}, ("us", "ap"))],
 )
-def test_a_region_becomes_a_last_resort_by_being_up_for_a_minute(is_up, forced, good):
+def test_a_region_becomes_a_last_resort_by_being_up_for_a_minute(is_up, drained, good):
     regions = picture(fall=1)
     for now in (0, GOOD_S):
         probe(regions, now, eu=is_up, us=True, ap=True)
-        regions.evaluate(now, forced and {"eu": (forced, "")})
+        regions.evaluate(now, drained)
     assert regions.uptimes.good_before_fall(NAMES) == good
 
 
 def test_a_drain_takes_a_region_off_the_last_resorts():
     regions = healthy()
     regions.evaluate(2 + GOOD_S)
-    regions.evaluate(3 + GOOD_S, {"eu": (State.DRAINING, "")})
+    regions.evaluate(3 + GOOD_S, {"eu"})
     assert regions.uptimes.good_before_fall(NAMES) == ("us", "ap")
 
 
@@ -696,7 +688,7 @@ def test_an_observer_that_was_cut_off_from_a_region_and_then_loses_its_peers_doe
     assert (without_peers.state, "other evidence" in without_peers.reason) == (State.UP, True)
 
 
-def test_split_views_keep_failure_reasons_and_forced_regions_keep_health_state():
+def test_split_views_keep_failure_reasons():
     regions = healthy()
     hear_votes(
         regions,
@@ -707,19 +699,18 @@ def test_split_views_keep_failure_reasons_and_forced_regions_keep_health_state()
         },
         3.0,
     )
-    statuses = regions.evaluate(3.0, {"us": (State.UP, "canary")})
+    statuses = regions.evaluate(3.0)
     assert statuses["eu"].state is State.UP
     assert regions.split == {"eu": {"edge-1": State.UP, "edge-2": State.DOWN}}
     assert regions.reasons("eu") == {"edge-2": "refused"}
     assert regions.reasons("us") == {}
     assert regions.reasons("ap") == {"edge-2": "a b"}
-    assert regions.unforced["us"].state is State.UP
     for tick in range(4, 8):
         probe(regions, tick, eu=True, us=False, ap=True)
-    assert regions.evaluate(7.5, {"us": (State.UP, "canary")})["us"].state is State.UP
-    assert (regions.unforced["us"].state, regions.own_failures()) == (State.DOWN, {"us": "refused"})
+    assert regions.evaluate(7.5)["us"].state is State.DOWN
+    assert regions.own_failures() == {"us": "refused"}
     regions.evaluate(8)
-    assert regions.split == regions.unforced == {}
+    assert regions.split == {}
 
 
 def test_one_other_observer_does_not_keep_a_region_down_that_has_recovered():
@@ -766,7 +757,7 @@ class TwoHosts:
         self.now = 0.0
         assert self.run(3) == set()
 
-    def run(self, for_s, blocked=(), is_silent=False, overrides=None):
+    def run(self, for_s, blocked=(), is_silent=False, drained=()):
         """Return the regions that were down at any time. No other host reaches those `blocked`."""
         down = set()
         eu, us = ("down" if name in blocked else "up" for name in ("eu", "us"))
@@ -779,7 +770,7 @@ class TwoHosts:
             probe(self.health, self.now, eu=True, us=us == "up")
             for node, report in reports.items():
                 hear_votes(self.health, node, report, self.now)
-            statuses = self.health.evaluate(self.now, overrides)
+            statuses = self.health.evaluate(self.now, drained)
             down |= {name for name, status in statuses.items() if status.state is State.DOWN}
         return down
 
@@ -822,11 +813,11 @@ def test_with_a_third_region_clients_leave_one_blocked_region_but_not_two(blocke
     for now in range(5):
         probe(regions, now, eu=True, us="us" not in blocked, ap=True)
         hear_votes(regions, "edge-2", {"regions": {"eu": "down", "us": "up", "ap": "up"}}, now)
-        statuses = regions.evaluate(now, None if "us" in blocked else {"us": (State.DRAINING, "")})
+        statuses = regions.evaluate(now, () if "us" in blocked else {"us"})
     assert [name for name, status in statuses.items() if status.state is State.DOWN] == down
 
 
 def test_clients_do_not_leave_for_a_region_that_is_drained():
     hosts = TwoHosts()
-    assert hosts.run(10, blocked={"eu"}, overrides={"us": (State.DRAINING, "deploy")}) == set()
+    assert hosts.run(10, blocked={"eu"}, drained={"us"}) == set()
     assert hosts.health.unconfirmed == ["eu"]

@@ -45,7 +45,9 @@ def deliver_reports(health, *others, now=1.0):
 
 
 def down(health, regions=UP, services=(API,), **evidence):
-    statuses = health.statuses(services, regions, health.evaluate(regions, **evidence))
+    statuses = health.statuses(
+        {one.name for one in services}, regions, health.evaluate(regions, **evidence)
+    )
     return {key: status.reason for key, status in statuses.items() if status.state is State.DOWN}
 
 
@@ -55,7 +57,7 @@ def test_a_service_fails_alone():
     probe(health, EU, True, False, False)
     assert down(health) == {}
     # short TTLs
-    assert health.statuses([API], UP, health.evaluate(UP))["api@eu"].changes_in_s is not None
+    assert health.statuses({"api"}, UP, health.evaluate(UP))["api@eu"].changes_in_s is not None
     probe(health, EU, False)
     assert down(health) == {
         "api@eu": "edge-1 sees it down, and no other observer reports; last probe from edge-1: status 503"
@@ -65,7 +67,7 @@ def test_a_service_fails_alone():
         "last probe from edge-1: status 200; recovering after status 503"
     )
     probe(health, EU, *[True] * 12)
-    assert health.statuses([API], UP, health.evaluate(UP)) == {}
+    assert health.statuses({"api"}, UP, health.evaluate(UP)) == {}
 
 
 def test_a_service_that_is_down_in_its_second_region_only_is_down_there():
@@ -290,24 +292,11 @@ def test_a_node_that_is_cut_off_changes_nothing():
     assert down(health)
 
 
-def test_down_or_forced_region_takes_precedence_over_service_checks():
+def test_the_services_of_a_region_are_evaluated_unless_it_is_down():
     health = observer()
     probe(health, EU, False, False, False)
-    for state, forced in ((State.DOWN, False), (State.UP, True), (State.DRAINING, True)):
-        assert down(health, {**UP, "eu": RegionStatus(state, forced=forced)}) == {}
+    assert down(health, {**UP, "eu": RegionStatus(State.DOWN)}) == {}
     assert down(health, {**UP, "eu": RegionStatus(State.DRAINING)})
-
-
-def test_a_region_name_follows_the_services_behind_it_if_they_agree():
-    pairs = (EU, ("www", "eu"))
-    health = observer(pairs=pairs)
-    name = Service("eu.test", REGIONS, (), home="eu", users=("api", "www"))
-    probe(health, EU, False, False, False)
-    assert down(health, services=(API, name)).keys() == {"api@eu"}
-    probe(health, ("www", "eu"), True, False)
-    assert down(health, services=(name, API)).keys() == {"api@eu"}
-    probe(health, ("www", "eu"), False, False)
-    assert down(health, services=(API, name)).keys() == {"api@eu", "eu.test@eu"}
 
 
 def test_services_with_equal_checks_share_the_result():

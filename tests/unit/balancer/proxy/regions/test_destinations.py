@@ -206,7 +206,9 @@ def test_a_slow_region_is_subject_to_fences_leaders_holds_and_overrides(plan):
     assert beside_slow_region(plan, client=FENCED, far=SLOW) == "far"
     assert beside_slow_region(plan, service=APP) is None
     assert beside_slow_region(plan, held={WWW: ("near",)}) is None
-    assert beside_slow_region(plan, services={f"{WWW}@near": replace(DEAD, forced=True)}) is None
+    assert (
+        beside_slow_region(plan, services={f"{WWW}@near": replace(DEAD, forced=State.DOWN)}) is None
+    )
 
 
 def test_a_slow_standby_gets_requests_only_from_a_held_region(plan):

@@ -63,7 +63,7 @@ def test_a_failover_delay_postpones_the_page_by_at_most_its_default(delay_s, lef
         (RegionStatus(State.UP), False),
         (RegionStatus(State.DOWN), True),
         (RegionStatus(State.UP, traffic_weight=traffic_weight_with(slow_start=0.1)), True),
-        (RegionStatus(State.DOWN, forced=True), False),
+        (RegionStatus(State.DOWN, forced=State.DOWN), False),
         (RegionStatus(State.DRAINING), False),
     ],
 )

@@ -7,7 +7,7 @@ SERVICES = [Service(name, (), (FENCE,)) for name in ("a.test", "b.test")]
 UP, DOWN, FORCED = (
     RegionStatus(State.UP),
     RegionStatus(State.DOWN),
-    RegionStatus(State.DOWN, forced=True),
+    RegionStatus(State.DOWN, forced=State.DOWN),
 )
 
 

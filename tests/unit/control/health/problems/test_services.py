@@ -25,7 +25,7 @@ def test_a_service_that_is_down_alone_is_reported_and_none_that_an_operator_took
     status = Status(
         services={
             "api@eu": down,
-            "api@us": replace(down, forced=True),
+            "api@us": replace(down, forced=State.DOWN),
             "eu.test@eu": down,
             "gone@eu": down,
         }
@@ -52,7 +52,7 @@ def test_a_service_with_one_region_left_or_none_pages(service, region, left):
     status = Status(
         regions={"eu": RegionStatus(State.UP)} | ({"us": RegionStatus(region)} if region else {}),
         services={"api@eu": RegionStatus(State.DOWN, "status 503")}
-        | ({"api@us": RegionStatus(service, forced=True)} if service else {}),
+        | ({"api@us": RegionStatus(service, forced=service)} if service else {}),
     )
     [problem] = services_down([Service("api", regions, ())], status)
     assert (problem.level, f"and has {left} left" in problem.text) == ("page", True)

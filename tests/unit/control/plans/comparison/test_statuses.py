@@ -45,7 +45,9 @@ def test_a_weight_above_zero_ends_a_hold(action, held):
 def test_an_override_for_a_service_leaves_the_region_to_the_others():
     after = overridden("www@eu-west", "drain")
     assert after.regions == STATUS.regions
-    assert after.services == {"www@eu-west": replace(UP, state=State.DRAINING, forced=True)}
+    assert after.services == {
+        "www@eu-west": replace(UP, state=State.DRAINING, forced=State.DRAINING)
+    }
 
 
 def test_region_leaving_unknown_state_is_not_counted_as_a_change():

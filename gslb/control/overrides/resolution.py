@@ -1,0 +1,176 @@
+"""Derives the steering part of a Status from health, overrides and patience.
+
+`resolve` is the only way from these facts to a Status. The evaluator calls it with the real ones,
+and previews call it with others. health/precedence.py has the rule for a single region or service.
+
+There may be thousands of pairs of a service and a region, and this runs four times a second. So it
+looks only at those that have a health, an override or a delay of their own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from gslb.control.overrides.effects import weight_factors
+from gslb.control.overrides.manual_failback import held_regions, pairs_without_sessions
+from gslb.health.overrides import (
+    Drain,
+    ForceDown,
+    Hold,
+    Override,
+    OverrideIndex,
+    session_share,
+    states_in,
+    weights_in,
+)
+from gslb.health.precedence import combine
+from gslb.health.regions.quorum import best_state_first
+from gslb.model import Plan, RegionStatus, State, Status, service_key
+from gslb.steering.traffic_weight import WeightEvidence, with_traffic_weights
+
+_UNKNOWN = RegionStatus(State.UNKNOWN)
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """All that decides the states of regions and services.
+
+    Attributes:
+        regions: The health of each region. A region node doesn't observe its own.
+        services: The health of each `service@region` that differs from its region's.
+        overrides: The active ones, the oldest first.
+        now_ms: The time on the node's clock.
+        evidence: What lowers the traffic weights of regions.
+        kept: Each `service@region` that keeps its clients for the `failover_delay`.
+    """
+
+    plan: Plan
+    regions: Mapping[str, RegionStatus] = field(default_factory=dict)
+    services: Mapping[str, RegionStatus] = field(default_factory=dict)
+    overrides: Sequence[Override] = ()
+    now_ms: int = 0
+    evidence: Mapping[str, WeightEvidence] = field(default_factory=dict)
+    kept: Collection[str] = frozenset()
+
+
+def resolve(facts: Facts, status: Status) -> Status:
+    """Return `status` with the `regions`, `services`, `held` and `session_share` of these facts."""
+    plan = facts.plan
+    held = held_regions(plan.services, facts.overrides)
+    moved = pairs_without_sessions(held, facts.overrides)
+    vacated = _regions_without_sessions(plan, moved)
+    regions = {
+        name: replace(one, session_share=0.0) if name in vacated else one
+        for name, one in resolve_regions(facts).items()
+    }
+    services = dict(_resolve_services(facts, regions, moved))
+    services |= dict(_follow_users(facts, services))
+
+    share = 1.0
+    if plan.balancer is not None:
+        here = plan.balancer.region
+        override = OverrideIndex(states_in(facts.overrides)).latest(here)
+        share = 0.0 if here in vacated else session_share(override, facts.now_ms)
+    held |= common_to_users(plan, held)
+    status = replace(status, regions=regions, services=services, held=held, session_share=share)
+    evidence = dict.fromkeys(regions, WeightEvidence()) | dict(facts.evidence)
+    weights = weight_factors(weights_in(facts.overrides), plan)
+    return with_traffic_weights(status, plan, evidence, weights)
+
+
+def resolve_regions(facts: Facts) -> dict[str, RegionStatus]:
+    """Return only the states of whole regions, without their traffic weights."""
+    index = OverrideIndex(states_in(facts.overrides))
+    return {
+        name: combine(health, index.latest(name), facts.now_ms)
+        for name, health in facts.regions.items()
+    }
+
+
+def _resolve_services(
+    facts: Facts, regions: Mapping[str, RegionStatus], moved: Collection[str]
+) -> Iterator[tuple[str, RegionStatus]]:
+    """Yield each `service@region` whose status differs from that of its region."""
+    states = states_in(facts.overrides)
+    of_regions = OverrideIndex(one for one in states if not one.parsed_target.service)
+    by_region = {name: of_regions.latest(name) for name in facts.plan.regions}
+    own = {}
+    if of_services := [one for one in states if one.parsed_target.service]:
+        index = OverrideIndex(of_services)
+        services = (service for service in facts.plan.services.values() if not service.users)
+        keys = (service_key(one.name, region.name) for one in services for region in one.regions)
+        own = {key: override for key in keys if (override := index.latest(key))}
+
+    for key in sorted({*facts.services, *own, *facts.kept, *moved}):
+        _, _, region = key.rpartition("@")
+        if region not in regions and key not in own and key not in moved:
+            continue
+        health = facts.services.get(key) or facts.regions.get(region, _UNKNOWN)
+        override = own.get(key) or by_region[region]
+        if isinstance(override, Hold) and isinstance(by_region[region], Drain | ForceDown):
+            override = by_region[region]  # an operator has taken over, so its failure is expected
+        status = combine(health, override, facts.now_ms, is_patient=key in facts.kept)
+        if key in moved:
+            status = replace(status, session_share=0.0)
+        if status != regions.get(region):
+            yield key, status
+
+
+def _regions_without_sessions(plan: Plan, moved: Collection[str]) -> set[str]:
+    """Return the regions in which no service keeps sessions. That also ends their TCP clients."""
+    services = [service for service in plan.services.values() if not service.home] if moved else []
+    return {
+        region
+        for region in {key.rpartition("@")[2] for key in moved}
+        if all(
+            service_key(one.name, region) in moved for one in services if region in one.region_names
+        )
+    }
+
+
+# The host name of a region follows the services whose clients are redirected to it (`Service.users`).
+
+
+def _follow_users(
+    facts: Facts, services: Mapping[str, RegionStatus]
+) -> Iterator[tuple[str, RegionStatus]]:
+    """Yield the best status among the users of each region name, if all have one of their own.
+
+    Otherwise the name is like its region. But one user in its failover delay is enough, because the
+    name would take its redirected clients to the standby.
+    """
+    by_region: dict[str, dict[str, RegionStatus]] = {}
+    for key, status in services.items():
+        service, _, region = key.rpartition("@")
+        by_region.setdefault(region, {})[service] = status
+
+    for name in (one for one in facts.plan.services.values() if one.users and by_region):
+        for region in sorted(name.region_names & by_region.keys()):
+            own = {
+                user: by_region[region][user] for user in name.users if user in by_region[region]
+            }
+            is_kept = any(service_key(user, region) in facts.kept for user in own)
+            if not is_kept and len(own) < len(name.users):
+                continue
+            best = min(own.values(), key=_best_first)
+            # A name that has a status of its own lacks its certificate.
+            if name.name not in by_region[region] or best.state is State.DOWN:
+                yield service_key(name.name, region), best
+
+
+def _best_first(status: RegionStatus) -> tuple[int, bool, float, bool]:
+    is_forced_down, is_in_doubt = status.forced is State.DOWN, status.changes_in_s is not None
+    return best_state_first(status.state), is_forced_down, -status.session_share, is_in_doubt
+
+
+def common_to_users(
+    plan: Plan, regions: Mapping[str, tuple[str, ...]]
+) -> dict[str, tuple[str, ...]]:
+    """Given regions by service, return for each region name those that all of its users have."""
+    common = {}
+    for name in (one for one in plan.services.values() if one.users and regions):
+        first, *others = (regions.get(user, ()) for user in name.users)
+        if shared := tuple(region for region in first if all(region in one for one in others)):
+            common[name.name] = shared
+    return common
