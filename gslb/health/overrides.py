@@ -366,6 +366,13 @@ def requested_state(override: StateOverride) -> State:
             assert_never(override)
 
 
+def stops_clients(override: Override) -> bool:
+    """Whether an override keeps all new clients from its target, as long as they can go elsewhere."""
+    if isinstance(override, StateOverride):
+        return requested_state(override) is not State.UP
+    return isinstance(override, Weight) and not override.percent
+
+
 def is_automatic(override: Override) -> bool:
     """Whether gslb has set it, and not an operator or a command."""
     match override:
@@ -603,31 +610,6 @@ class ExclusionReason(StrEnum):
     FORCED_DOWN = "down"
     UNHEALTHY = "unhealthy"
     ZERO_WEIGHT = "weight 0"
-
-
-class Exclusions:
-    """Which regions take no new clients at one moment. A lookup is cheap enough for each name."""
-
-    def __init__(self, overrides: Overrides, now_ms: int) -> None:
-        self._states = OverrideIndex(overrides.states(now_ms))
-        self._weights = OverrideIndex(overrides.weights(now_ms))
-
-    def reason(
-        self, region: str, health: State, service: str | None = None
-    ) -> ExclusionReason | None:
-        """Return why a region takes no new clients (of `service`); None if it takes them."""
-        override = self._states.of_service(service, region)
-        if override is not None and not isinstance(override, ForceUp):
-            return ExclusionReason(action_of(override))
-        if override is None and health is State.DOWN:
-            return ExclusionReason.UNHEALTHY
-
-        targets = [region, service_key(service, region)] if service else [region]
-        for target in targets:
-            weight = self._weights.latest(target)
-            if weight is not None and not weight.percent:
-                return ExclusionReason.ZERO_WEIGHT
-        return None
 
 
 def matches(pattern: str, name: str) -> bool:

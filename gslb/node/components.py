@@ -61,6 +61,7 @@ from gslb.control.overrides.pauses.api import PauseApi
 from gslb.control.overrides.pauses.component import PauseControl
 from gslb.control.overrides.previews import OverridePreviews
 from gslb.control.overrides.server_wait_api import ServerWaits
+from gslb.control.overrides.what_if import WhatIf
 from gslb.control.plans.component import Plans
 from gslb.control.plans.prefix_tables import PrefixTables
 from gslb.control.preflight.api import PreflightApi
@@ -156,6 +157,7 @@ class Components:
             self.all,
             unpack(last_totals) if last_totals is not None else {},
             self._cluster,
+            self.what_if.without,
         )
         bundles = BundleSync(context, self.reloads, self.members)
 
@@ -371,6 +373,9 @@ class Components:
             checks=self.services.health,
             servers=self.servers,
         )
+        self.what_if = WhatIf(
+            plans, publisher, self.overrides, self.regions, self.leaders, self.failback, self.claims
+        )
         self._old_workers = OldWorkerFeed(context, publisher)
         self.drain = DrainProgress(
             context, plans, publisher, members, self._old_workers, self.serving
@@ -487,7 +492,7 @@ class Components:
         self._cluster = ClusterMonitor(
             context,
             plans,
-            publisher,
+            self.what_if.current,
             self.regions,
             self.servers,
             members,
@@ -497,7 +502,7 @@ class Components:
             self._alerts.active_silences,
         )
         self._alerts.known_impact = self._cluster.known_impact
-        self._client_map = ClientMap(context, plans, publisher, members, self.leaders.known)
+        self._client_map = ClientMap(context, plans, members, self.what_if.current)
         self._cluster.steering_version = self._client_map.version
         self._server_tables = ServerTables(
             context,
@@ -509,13 +514,15 @@ class Components:
             self._cluster.is_reporting,
         )
 
-        self._drain_costs = DrainCosts(plans, publisher)
+        self._drain_costs = DrainCosts(plans, self.what_if)
         self._override_api = OverrideApi(
             context,
             plans,
-            publisher,
+            self.what_if.facts,
             self.overrides,
-            OverridePreviews(plans, self._client_map, self._cluster, self._drain_costs),
+            OverridePreviews(
+                plans, self.what_if, self._client_map, self._cluster, self._drain_costs
+            ),
             self.serving,
             leaders=self.leaders.known,
             remote_servers=self._server_tables.servers_elsewhere,

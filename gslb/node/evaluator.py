@@ -174,6 +174,7 @@ class StatusEvaluator:
 
         # Each of the following steps needs the results of those before it.
         facts, status = components.failback.evaluate(facts, status, now)
+        components.what_if.observed = facts
         status = replace(status, healthy=components.capacity.measure(plan, status, now))
         status = replace(status, limit_shares=components.server_limits.evaluate(status, now))
         status = components.spillover.evaluate(status, now)

@@ -20,7 +20,7 @@ def claimants(
     kept = []
     for candidate in candidates:
         if claim := claims.get(candidate.region.name):
-            health = _health(claim, RegionStatus(candidate.state))
+            health = with_claim(claim, RegionStatus(candidate.state))
             kept.append(Candidate(candidate.region, health.state))
         else:
             notes.append(Note("claim", candidate.region.name, kept=False, reason=_UNCLAIMED))
@@ -41,11 +41,11 @@ def status_for_claims(service: Service, status: Status) -> Status:
     services = {service_key(service.name, region.name): unclaimed for region in service.regions}
     for claim in service.claims:
         health = status.of(service.name, claim.region) or RegionStatus(State.UNKNOWN)
-        services[service_key(service.name, claim.region)] = _health(claim, health)
+        services[service_key(service.name, claim.region)] = with_claim(claim, health)
     return replace(status, services=services)
 
 
-def _health(claim: RegionClaim, health: RegionStatus) -> RegionStatus:
+def with_claim(claim: RegionClaim, health: RegionStatus) -> RegionStatus:
     """Combine a claim with the service's state in its region. `traffic_weight_of` applies its weight."""
     if claim.forced is not None:
         return RegionStatus(claim.forced, claim.reason, claim.forced)

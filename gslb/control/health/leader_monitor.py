@@ -117,6 +117,16 @@ class LeaderMonitor(Component):
                 leaders[service.name] = find_leader(last.region, self._check_results(service))
         return leaders
 
+    def assume(self, status: Status) -> dict[str, Leadership]:
+        """Return the leaders of all services with the overrides of any Status, and change nothing."""
+        leaders = self.known() | self._for_workers
+        for service in self._leader_services:
+            leader = leaders[service.name]
+            if len(leader.passing) > 1:  # only then do overrides matter
+                forced_down = _forced_down(service, status)
+                leaders[service.name] = find_leader(leader.region, leader.checks, forced_down)
+        return leaders
+
     def evaluate(
         self, status: Status, forced_here: State | None, now: float
     ) -> dict[str, Leadership]:

@@ -490,6 +490,10 @@ class RegionMonitor(Component):
         agreed = health.agreed | health.without_servers if health.peers else states.keys()
         return self._outages.observe(states, agreed)
 
+    def find_last_resort(self, status: Status, now: float) -> dict[str, tuple[str, ...]]:
+        """Return the regions of last resort for any Status, by this node's probes."""
+        return last_resort(self.failover_services.values(), status, self.health, now, self._fences)
+
     def last_resort(
         self, plan: Plan, status: Status, now: float, served_last: Mapping[str, tuple[str, ...]]
     ) -> Mapping[str, tuple[str, ...]]:
@@ -497,10 +501,7 @@ class RegionMonitor(Component):
 
         `served_last` has the entries for services with a manual failback, which take precedence.
         """
-        current = last_resort(
-            self.failover_services.values(), status, self.health, now, self._fences
-        )
-        current.update(served_last)
+        current = self.find_last_resort(status, now) | dict(served_last)
         services = {name for name, service in plan.services.items() if not service.home}
         for name in services & (current.keys() - self._logged_down):
             self._logged_down.add(name)

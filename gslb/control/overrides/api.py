@@ -12,14 +12,15 @@ from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.models import OverrideList, OverrideRequest
 from gslb.control.overrides.previews import OverridePreview, OverridePreviews
+from gslb.control.overrides.requests import override_for
+from gslb.control.overrides.resolution import Facts
 from gslb.control.overrides.safety import SafetyCheck, last_node_violation
 from gslb.control.overrides.validation import OverrideValidator
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
-from gslb.model import Leadership, OverrideTarget
+from gslb.model import Leadership
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
-from gslb.runtime.publisher import Publisher
 
 
 class OverrideApi(Component):
@@ -28,7 +29,7 @@ class OverrideApi(Component):
     Args:
         context: The identity and the clock of the node.
         plans: Provides the current Plan and configuration.
-        publisher: Provides the current Status.
+        facts: Returns the current facts: see `WhatIf.facts`.
         control: Stores the overrides.
         previews: Answers requests with `dry_run`.
         serving: Knows the nodes of the regions.
@@ -41,7 +42,7 @@ class OverrideApi(Component):
         self,
         context: NodeContext,
         plans: Plans,
-        publisher: Publisher,
+        facts: Callable[[], Facts],
         control: OverrideControl,
         previews: OverridePreviews,
         serving: ServingMonitor,
@@ -51,7 +52,7 @@ class OverrideApi(Component):
     ) -> None:
         self._context = context
         self._plans = plans
-        self._publisher = publisher
+        self._facts = facts
         self._control = control
         self._previews = previews
         self._serving = serving
@@ -67,9 +68,9 @@ class OverrideApi(Component):
         return OverrideList(self._control.describe().overrides, self._control.overrides.refused)
 
     async def _preview(self, body: OverrideRequest) -> OverridePreview:
-        target, violation = self.check(body)
+        request, violation = self.check(body)
         as_standby = violation and self.check(body, ignores_leaders=True)[1]
-        preview = await self._previews.preview(body, target, violation)
+        preview = await self._previews.preview(request, self._control.after(request), violation)
         return replace(preview, violation_as_standby=as_standby or "")
 
     async def _change(self, body: OverrideRequest) -> OverrideList:
@@ -84,44 +85,44 @@ class OverrideApi(Component):
         Raises:
             ChangeRefused: The change is invalid, or breaks a safety rule without `break_glass`.
         """
-        target, violation = self.check(body)
+        request, violation = self.check(body)
         # Renewals are checked, too, so a lease ends when the other regions no longer suffice.
         if violation and not body.break_glass:
             remedy = "" if body.lease else "; --break-glass ignores this rule, and is recorded"
             raise ChangeRefused(violation + remedy, 409, "target")
-        self._control.apply(body.model_copy(update={"target": str(target)}), violation)
+        self._control.apply(request, violation)
         return self._list_overrides()
 
     def check(
         self, body: OverrideRequest, *, ignores_leaders: bool = False
-    ) -> tuple[OverrideTarget, str | None]:
-        """Return the normalized target, and the safety rule that the change would break, if any.
+    ) -> tuple[OverrideRequest, str | None]:
+        """Return the request with its normalized target, and the safety rule that it would break.
 
         Raises:
             ChangeRefused: The change is invalid.
         """
-        plan = self._plans.plan
         config = self._plans.config
-        overrides = self._control.overrides
-        now_ms = self._context.now_ms()
+        facts = self._facts()
         validator = OverrideValidator(
             node=self._context.node,
             region=self._context.region,
-            plan=plan,
+            plan=facts.plan,
             has_node_keys=bool(config.node_keys),
-            active=overrides.active(now_ms),
+            active=facts.overrides,
             remote_servers=self._remote_servers(),
-            claims=self._publisher.status.claims,
+            claims=facts.claims,
             nodes=self._serving.nodes(),
         )
         target = validator.validate(body)
-        if str(target) in validator.nodes and body.action == "drain":
+        request = body.model_copy(update={"target": str(target)})
+        if request.target in validator.nodes and body.action == "drain":
             reports = self._serving.reports(target.region, time.monotonic())
-            return target, last_node_violation(str(target), reports, overrides.states(now_ms))
-        leaders = {} if ignores_leaders else self._leaders()
-        safety = SafetyCheck(
-            plan, self._publisher.status, safety_rules(config), leaders, overrides, now_ms
+            return request, last_node_violation(request.target, reports, facts.overrides)
+
+        # A drill that forwards clients ends with a drain, so it must be as safe as that.
+        tested = (
+            request.model_copy(update={"action": "drain"}) if body.action == "forward" else request
         )
-        action = "drain" if body.action == "forward" else body.action
-        request = body.model_copy(update={"target": str(target), "action": action})
-        return target, safety.violation(request)
+        leaders = {} if ignores_leaders else self._leaders()
+        safety = SafetyCheck(facts, self._control.after(tested), safety_rules(config), leaders)
+        return request, safety.violation(override_for(tested))

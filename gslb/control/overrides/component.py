@@ -53,6 +53,7 @@ from gslb.health.overrides import (
     matches,
     requested_state,
     states_in,
+    stops_clients,
 )
 from gslb.model import Factor, NodeId, OverrideTarget, ServerKey, State
 from gslb.model.problems import Problem
@@ -141,6 +142,14 @@ class OverrideControl(Component):
                 self._emit_change(change, violation)
         self._save()
         self._evaluate()  # the operator's override counts at once
+
+    def after(self, request: OverrideRequest) -> list[Override]:
+        """Return the overrides that would be active after `apply`, or raise what that would."""
+        now_ms = self._context.now_ms()
+        copy = Overrides(self._context.node)
+        copy.merge_entries(self.overrides.entries.values(), now_ms)
+        apply_request(copy, request, now_ms)
+        return copy.active(now_ms)
 
     def apply_pause(self, pause: ServicePause) -> None:
         """Like `apply`, for a step of a pause that PauseApi has checked."""
@@ -321,8 +330,7 @@ class OverrideControl(Component):
         return {
             name: one
             for name, one in self.by_region().items()
-            if requested_state(one) is not State.UP
-            if not isinstance(one, Hold) or one.is_confirmed
+            if stops_clients(one) and (not isinstance(one, Hold) or one.is_confirmed)
         }
 
     def taken_out(self) -> set[str]:
@@ -336,17 +344,10 @@ class OverrideControl(Component):
 
     def claims(self, claims: Mapping[str, Claims]) -> Mapping[str, Claims]:
         """Return `claims` with the overrides for their names, as in `Status.claims`."""
-        if not claims:
-            return claims
-        now_ms = self._context.now_ms()
-        states = [each for each in self.overrides.states(now_ms) if each.parsed_target.service]
-        weights = [each for each in self.overrides.weights(now_ms) if each.parsed_target.service]
-        if not states and not weights:
-            return claims
-        plan = self._plans.plan
-        inputs = (states, weights, plan.generation, claims)
+        active, plan = self.active(), self._plans.plan
+        inputs = active, plan.generation, claims
         if inputs != self._claims_cache[0]:
-            self._claims_cache = inputs, apply_to_claims(states, weights, plan, claims)
+            self._claims_cache = inputs, apply_to_claims(active, plan, claims)
         return self._claims_cache[1]
 
     def servers(self) -> dict[str, tuple[State, str]]:
@@ -361,8 +362,7 @@ class OverrideControl(Component):
     def _by_server(self) -> ServerOverrides:
         """Return the overrides of this node's servers. This runs often, so the result is cached."""
         plan = self._plans.plan
-        active = self.overrides.active(self._context.now_ms())
-        active = [override for override in active if override.parsed_target.pool]
+        active = [override for override in self.active() if override.parsed_target.pool]
         inputs = active, plan.generation
         if inputs != self._server_cache[0]:
             self._server_cache = inputs, overrides_by_server(active, self._context.region, plan)

@@ -10,7 +10,6 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import replace
 from typing import NamedTuple
 
 from gslb.control.overrides.manual_failback import is_held_by_drain
@@ -28,9 +27,7 @@ from gslb.model import (
     OverrideTarget,
     Plan,
     Region,
-    RegionStatus,
     Service,
-    State,
     Status,
     service_key,
 )
@@ -56,6 +53,7 @@ def drain_cost(
     plan: Plan,
     locator: Locator,
     status: Status,
+    drained_status: Status,
     recent: Mapping[str, Sequence[int]],
     drained: AbstractSet[str],
     rules: Mapping[str, SessionRule],
@@ -68,13 +66,12 @@ def drain_cost(
         plan: The current Plan.
         locator: Finds the locations of clients.
         status: The current Status.
+        drained_status: The Status after the drain.
         recent: By service, the units (steering/hashing.py) of its recent client networks.
         drained: What is drained, as `service@region`.
         rules: By region. A region without a rule is served by another balancer.
         move_sessions: Whether the sessions must move to other regions, too.
     """
-    draining = dict.fromkeys(drained, RegionStatus(State.DRAINING))
-    drained_status = replace(status, services={**status.services, **draining})
     services = list(_affected_services(plan, drained))
     queried_services = [service for service in services if recent.get(service.name)]
     work = sum(len(recent[service.name]) * len(service.regions) for service in queried_services)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from dataclasses import replace
 
 from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import DrainCostQuery
@@ -11,23 +12,22 @@ from gslb.config.schema.config import Config
 from gslb.control.overrides.drain_cost import SessionRule, drain_cost
 from gslb.control.overrides.manual_failback import is_held_by_drain
 from gslb.control.overrides.models import DrainCost
-from gslb.control.plans.comparison.statuses import with_own_region
+from gslb.control.overrides.what_if import WhatIf
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import locator_of
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import matches, parse_target
+from gslb.health.overrides import Drain, matches, parse_target
 from gslb.model import OverrideTarget, Plan, State, Status, service_key
 from gslb.model.steering import ClaimReadiness, Claims, RegionClaim
 from gslb.runtime.component import Component
-from gslb.runtime.publisher import Publisher
 
 
 class DrainCosts(Component):
     """Computes the cost of drains. Only an edge knows the recent client networks."""
 
-    def __init__(self, plans: Plans, publisher: Publisher) -> None:
+    def __init__(self, plans: Plans, what_if: WhatIf) -> None:
         self._plans = plans
-        self._publisher = publisher
+        self._what_if = what_if
         # One at a time: any user of this host may request one, and it takes a second of CPU time.
         self._lock = asyncio.Lock()
 
@@ -45,7 +45,8 @@ class DrainCosts(Component):
         """Return what a drain of `target` would cost. Raises ChangeRefused or GeoError."""
         plan = self._plans.plan
         rules = _session_rules(self._plans.config)
-        status = with_own_region(plan, self._publisher.status)
+        facts = self._what_if.facts()
+        status = self._what_if.status(facts)
         drained = _drained_pairs(plan, status.claims, target)
         recent = self._plans.recent.networks()
         is_region = any(matches(str(target), region) for region in plan.regions)
@@ -54,9 +55,22 @@ class DrainCosts(Component):
                 f"unknown target {str(target)!r}: it matches no region or service", 404, "target"
             )
 
+        drains = [
+            Drain(target=pair, stamp=(0, 0, ""))
+            for pair in (drained if target.service else [str(target)])
+        ]
+        after = self._what_if.status(replace(facts, overrides=[*facts.overrides, *drains]))
+
         def find() -> DrainCost:
             lost_logins = drain_cost(
-                plan, locator_of(plan), status, recent, drained, rules, move_sessions=move_sessions
+                plan,
+                locator_of(plan),
+                status,
+                after,
+                recent,
+                drained,
+                rules,
+                move_sessions=move_sessions,
             )
             moved = () if move_sessions else _held_services(plan, drained)
             return DrainCost(lost_logins, _stranded_names(plan, status, target), moved)

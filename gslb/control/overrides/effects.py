@@ -65,14 +65,14 @@ def weight_factors(weights: Iterable[Weight], plan: Plan) -> dict[str, Factor]:
 
 
 def apply_to_claims(
-    states: Iterable[StateOverride],
-    weights: Iterable[Weight],
-    plan: Plan,
-    claims: Mapping[str, Claims],
-) -> dict[str, Claims]:
+    active: Iterable[Override], plan: Plan, claims: Mapping[str, Claims]
+) -> Mapping[str, Claims]:
     """Apply the overrides for single names. Those for a whole service are in `Status.services`."""
-    state_index = OverrideIndex(states)
-    weight_index = OverrideIndex(weights)
+    active = [override for override in active if override.parsed_target.service]
+    if not active:
+        return claims
+    state_index = OverrideIndex(states_in(active))
+    weight_index = OverrideIndex(weights_in(active))
 
     def for_name(index: OverrideIndex[_Kind], name: str, region: str) -> _Kind | None:
         override = index.latest(service_key(name, region))

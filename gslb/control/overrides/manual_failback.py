@@ -31,8 +31,8 @@ from gslb.health.overrides import (
     OverrideIndex,
     StateOverride,
     Weight,
-    requested_state,
     states_in,
+    stops_clients,
     weights_in,
 )
 from gslb.health.precedence import combine
@@ -91,11 +91,9 @@ class HoldIndex:
 
     def of(self, service: str, region: str) -> StateOverride | Weight | None:
         """Return the override that moves all clients of a service out of a region, if any."""
-        override = self._states.of_service(service, region)
-        if override is not None and requested_state(override) is not State.UP:
-            return override
         weights = map(self._weights.latest, (service_key(service, region), region))
-        return next((one for one in weights if one is not None and not one.percent), None)
+        overrides = self._states.of_service(service, region), *weights
+        return next((one for one in overrides if one and stops_clients(one)), None)
 
 
 def held_regions(

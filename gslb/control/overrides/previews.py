@@ -14,13 +14,14 @@ from gslb.control.overrides.models import (
     OverrideRequest,
     StrandedNames,
 )
-from gslb.control.plans.comparison.statuses import after_override
+from gslb.control.overrides.requests import override_for
+from gslb.control.overrides.what_if import WhatIf
 from gslb.control.plans.component import Plans
 from gslb.control.status.client_map import ClientGroup, moved, shares_by_region
 from gslb.control.status.client_map_api import ClientMap
 from gslb.control.status.component import ClusterMonitor
-from gslb.health.overrides import FORWARD, weight_action
-from gslb.model import OverrideTarget, service_key
+from gslb.health.overrides import Override, action_of
+from gslb.model import OverrideTarget
 from gslb.model.keys import doc
 
 
@@ -61,46 +62,48 @@ class OverridePreviews:
     """Predicts the effects of an override on clients, region loads and logins."""
 
     def __init__(
-        self, plans: Plans, clients: ClientMap, cluster: ClusterMonitor, costs: DrainCosts
+        self,
+        plans: Plans,
+        what_if: WhatIf,
+        clients: ClientMap,
+        cluster: ClusterMonitor,
+        costs: DrainCosts,
     ) -> None:
         self._plans = plans
+        self._what_if = what_if
         self._clients = clients
         self._cluster = cluster
         self._costs = costs
 
     async def preview(
-        self, change: OverrideRequest, target: OverrideTarget, violation: str | None
+        self, change: OverrideRequest, overrides: Sequence[Override], violation: str | None
     ) -> OverridePreview:
         """Return which clients would move where, the new loads, and who would be logged out.
 
-        `target` and `violation` are the results of OverrideApi.check.
+        Args:
+            change: With its normalized target.
+            overrides: Those that would be active afterwards.
+            violation: The safety rule that the change would break, if any.
         """
-        action: str = change.action
-        if action == "weight":
-            action = weight_action(change.percent)
-        elif action == "forward":
-            action = f"{FORWARD}{int(change.percent or 0)}"
+        target = OverrideTarget.parse(change.target)
         preview = OverridePreview(
-            target=str(target), action=action, allowed=not violation, violation=violation or ""
+            target=change.target,
+            action=action_of(override_for(change)),
+            allowed=not violation,
+            violation=violation or "",
         )
         if target.pool:  # servers share the requests of their pool, so no client moves
             return preview
 
-        pairs = [
-            service_key(name, region.name)
-            for name, service in self._plans.plan.services.items()
-            for region in service.regions
-        ]
-        after = after_override(
-            self._clients.status, pairs, target, action, self._cluster.state_by_health
-        )
-        locations = await self._clients.preview(after)
+        facts = self._what_if.facts()
+        after = self._what_if.status(replace(facts, overrides=overrides))
+        locations = await self._clients.preview(self._what_if.status(facts), after)
         regions = self._load_changes(
             shares_by_region(locations, before=True), shares_by_region(locations)
         )
         cost = DrainCost(())
-        if action in {"drain", "down"}:
-            move_sessions = action == "down" or change.sessions_until is not None
+        if change.action in {"drain", "down"}:
+            move_sessions = change.action == "down" or change.sessions_until is not None
             cost = await self._costs.find(target, move_sessions=move_sessions)
         return replace(
             preview,

@@ -44,7 +44,7 @@ def apply_request(
             lease that can't begin or continue.
     """
     current = overrides.entries.get((request.target, STATE_SLOT))
-    override = _override_for(request, current, overrides.tick(now_ms), now_ms)
+    override = override_for(request, current, overrides.tick(now_ms), now_ms)
     override = replace(override, broke_glass=breaks_glass)
     if request.lease:
         override = leased(override, request.sequence, current, now_ms)
@@ -70,9 +70,13 @@ def apply_request(
     return changes
 
 
-def _override_for(
-    request: OverrideRequest, current: Override | None, stamp: Stamp, now_ms: int
+def override_for(
+    request: OverrideRequest,
+    current: Override | None = None,
+    stamp: Stamp = (0, 0, ""),
+    now_ms: int = 0,
 ) -> Override:
+    """Return the override that a request asks for. `current` is the target's entry for its state."""
     common = _Common(
         target=request.target,
         reason=request.reason,

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from gslb.control.overrides.effects import weight_factors
+from gslb.control.overrides.effects import apply_to_claims, weight_factors
 from gslb.control.overrides.manual_failback import held_regions, pairs_without_sessions
 from gslb.health.overrides import (
     Drain,
@@ -27,6 +27,7 @@ from gslb.health.overrides import (
 from gslb.health.precedence import combine
 from gslb.health.regions.quorum import best_state_first
 from gslb.model import Plan, RegionStatus, State, Status, service_key
+from gslb.model.steering import Claims
 from gslb.steering.traffic_weight import WeightEvidence, with_traffic_weights
 
 _UNKNOWN = RegionStatus(State.UNKNOWN)
@@ -43,6 +44,8 @@ class Facts:
         now_ms: The time on the node's clock.
         evidence: What lowers the traffic weights of regions.
         kept: Each `service@region` that keeps its clients for the `failover_delay`.
+        claims: By name, without overrides. The evaluator leaves them out, because applying the
+            overrides to thousands of names is too slow without the cache of `OverrideControl.claims`.
     """
 
     plan: Plan
@@ -52,10 +55,11 @@ class Facts:
     now_ms: int = 0
     evidence: Mapping[str, WeightEvidence] = field(default_factory=dict)
     kept: Collection[str] = frozenset()
+    claims: Mapping[str, Claims] = field(default_factory=dict)
 
 
 def resolve(facts: Facts, status: Status) -> Status:
-    """Return `status` with the `regions`, `services`, `held` and `session_share` of these facts."""
+    """Return `status` with the regions, services, holds, session share and claims of these facts."""
     plan = facts.plan
     held = held_regions(plan.services, facts.overrides)
     moved = pairs_without_sessions(held, facts.overrides)
@@ -74,6 +78,8 @@ def resolve(facts: Facts, status: Status) -> Status:
         share = 0.0 if here in vacated else session_share(override, facts.now_ms)
     held |= common_to_users(plan, held)
     status = replace(status, regions=regions, services=services, held=held, session_share=share)
+    if facts.claims:
+        status = replace(status, claims=apply_to_claims(facts.overrides, plan, facts.claims))
     evidence = dict.fromkeys(regions, WeightEvidence()) | dict(facts.evidence)
     weights = weight_factors(weights_in(facts.overrides), plan)
     return with_traffic_weights(status, plan, evidence, weights)
@@ -103,8 +109,9 @@ def _resolve_services(
         own = {key: override for key in keys if (override := index.latest(key))}
 
     for key in sorted({*facts.services, *own, *facts.kept, *moved}):
-        _, _, region = key.rpartition("@")
-        if region not in regions and key not in own and key not in moved:
+        service, _, region = key.rpartition("@")
+        is_known = region in regions or key in own or key in moved
+        if not is_known or service not in facts.plan.services:  # other edges may have another Plan
             continue
         health = facts.services.get(key) or facts.regions.get(region, _UNKNOWN)
         override = own.get(key) or by_region[region]

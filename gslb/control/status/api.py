@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import platform
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import is_dataclass, replace
 from typing import Literal, get_type_hints
 
@@ -28,7 +28,7 @@ from gslb.control.plans.component import Plans
 from gslb.control.status.component import ClusterMonitor
 from gslb.control.status.explain import CompiledZones, ExplainInput, explain
 from gslb.edge.dns import speedups
-from gslb.model import RegionStatus, State, World
+from gslb.model import State, Status, World
 from gslb.model.answer_sample import AnswersResponse
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -60,6 +60,7 @@ class AdminView(Component):
 
     Args:
         past: The TOTALS of the previous control process.
+        without: Returns the Status that would result from the loss of a region.
     """
 
     def __init__(
@@ -72,7 +73,9 @@ class AdminView(Component):
         components: Sequence[Component],
         past: Mapping[tuple[str, Labels], float],
         cluster: ClusterMonitor,
+        without: Callable[[str], Status],
     ) -> None:
+        self._without = without
         self._context = context
         self._plans = plans
         self._publisher = publisher
@@ -166,10 +169,7 @@ class AdminView(Component):
         return processes
 
     def _explain(self, query: ExplainQuery) -> Explanation:
-        status = self._publisher.status
-        if query.without:
-            down = RegionStatus(State.DOWN, "assumed to be down")
-            status = replace(status, regions={**status.regions, query.without: down})
+        status = self._without(query.without) if query.without else self._publisher.status
         world = World(self._plans.plan, status)
         inputs = ExplainInput(
             world,

@@ -13,14 +13,14 @@ import asyncio
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Hashable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 
 from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import ClientsQuery
 from gslb.control.cluster.members import Members
 from gslb.control.plans.comparison.answers import steered_by
-from gslb.control.plans.comparison.statuses import with_known_regions, with_own_region
+from gslb.control.plans.comparison.statuses import with_known_regions
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import locator_of
 from gslb.control.status.client_map import (
@@ -34,11 +34,10 @@ from gslb.control.status.client_map import (
 )
 from gslb.control.status.models import CLIENTS
 from gslb.errors import ChangeRefused
-from gslb.model import Leadership, Plan, Service, Status
+from gslb.model import Plan, Service, Status
 from gslb.model.identifiers import service_key
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
-from gslb.runtime.publisher import Publisher
 from gslb.steering.engine import destination_key
 from gslb.steering.restrictions import fenced_groups, group_key
 
@@ -91,22 +90,16 @@ class ClientMap(Component):
     """Tracks the clients of the whole cluster at one node.
 
     Args:
-        leaders: Returns the leaders by service. See `LeaderMonitor.known`.
+        status: Returns the current Status, with a region node's own region and all leaders.
     """
 
     def __init__(
-        self,
-        context: NodeContext,
-        plans: Plans,
-        publisher: Publisher,
-        members: Members,
-        leaders: Callable[[], Mapping[str, Leadership]],
+        self, context: NodeContext, plans: Plans, members: Members, status: Callable[[], Status]
     ) -> None:
         self._context = context
         self._plans = plans
-        self._publisher = publisher
         self._members = members
-        self._leaders = leaders
+        self._status = status
         self._own: dict[int, int] = {}  # the result of `group_by_location` for this edge
         self._past = deque[Status](maxlen=BEFORE_MINUTES + 1)  # one for each minute
         self._snapshot: _Snapshot | None = None
@@ -118,7 +111,7 @@ class ClientMap(Component):
             now = time.monotonic()
             if now >= remember_at:
                 remember_at = now + 60.0
-                self._past.append(self.status)
+                self._past.append(self._status())
             if self._context.role == "edge" and now >= gather_at:
                 gather_at = now + (GATHER_S if sum(self._own.values()) >= NETWORKS_MIN else FIRST_S)
                 recent = Counter(
@@ -133,13 +126,6 @@ class ClientMap(Component):
         return {CLIENTS.name: list(self._own.items())} if self._own else {}
 
     # Queries
-
-    @property
-    def status(self) -> Status:
-        """The current Status, including a region node's own region and the leaders."""
-        status = with_own_region(self._plans.plan, self._publisher.status)
-        # The Status of a region node has only the leaders of its own services.
-        return replace(status, leaders={**self._leaders(), **status.leaders})
 
     def _networks(self) -> Counter[int]:
         """Return the recent client subnets of all edges."""
@@ -160,7 +146,7 @@ class ClientMap(Component):
             return old
         # Start at the time, so that a dashboard also notices a change across a restart.
         version = old.version + 1 if old else self._context.now_ms()
-        current = self.status
+        current = self._status()
         before = with_known_regions(self._past[0], current) if self._past else current
         new = _Snapshot(version, now, self._plans.plan, self._networks(), before, current)
         self._snapshot = old if old and old.has_same_maps(new) else new
@@ -189,9 +175,9 @@ class ClientMap(Component):
                 maps[key] = await snapshot.timed(partial(_map, plan, networks, *statuses, service))
             return ClientMapResponse(networks.total() >= NETWORKS_MIN, maps[key])
 
-    async def preview(self, after: Status) -> list[ClientGroup]:
-        """Find the regions that the clients of all services get now, and would get with `after`."""
-        inputs = self._plans.plan, self._networks(), self.status, after
+    async def preview(self, before: Status, after: Status) -> list[ClientGroup]:
+        """Find the regions that the clients of all services get with each of two Statuses."""
+        inputs = self._plans.plan, self._networks(), before, after
         async with self._lock:
             return await self._newest().timed(partial(_map, *inputs, None))
 

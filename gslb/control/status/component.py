@@ -20,7 +20,6 @@ from gslb.control.cluster.members import ALIVE_S, Member, Members
 from gslb.control.cluster.nodes.models import SUMMARY
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.server_monitor import ServerMonitor
-from gslb.control.plans.comparison.statuses import with_own_region
 from gslb.control.plans.component import Plans
 from gslb.control.problems.component import ProblemList
 from gslb.control.rollout.models import CONFIGURATION
@@ -41,18 +40,16 @@ from gslb.control.status.impact import describe_spillovers, impact_for_alerts
 from gslb.control.status.models import OVERRIDDEN_HEALTH, QUERY_RATE, TargetHealth
 from gslb.control.status.traffic_flows import spillovers
 from gslb.control.traffic.models import TRAFFIC
-from gslb.health.overrides import ForceUp, Hold, Override, Overrides, action_of
-from gslb.health.regions.quorum import SelfReportState
-from gslb.health.regions.region_reports import REGION_STATE
+from gslb.health.overrides import Override, Overrides, action_of
 from gslb.health.regions.serving import SERVING, fresh_reports, node_conditions
-from gslb.model import State
-from gslb.model.identifiers import OverrideTarget, region_of_node
+from gslb.model import State, Status
+from gslb.model.identifiers import region_of_node
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
-from gslb.runtime.publisher import Publisher
 
 PASSING = TargetHealth(State.UP)
 NO_SERVERS = TargetHealth(State.DOWN, "no servers left")
+_TAKEN_OUT = frozenset({State.DRAINING, State.DOWN})
 # Applies if the node's region fails its health checks. Its nodes then report twice a second.
 REPORT_TIMEOUT_IF_DOWN_S = 3.0
 EVENTS_READ = 1000  # many nodes may report the same change
@@ -60,13 +57,13 @@ EVENTS_TIMEOUT_S = 0.5  # a slow disk must not delay the response
 
 
 class ClusterMonitor(Component):
-    """Tracks the state of all nodes at this node."""
+    """Tracks the state of all nodes at this node. `status` is `WhatIf.current`."""
 
     def __init__(
         self,
         context: NodeContext,
         plans: Plans,
-        publisher: Publisher,
+        status: Callable[[], Status],
         regions: RegionMonitor,
         servers: ServerMonitor,
         members: Members,
@@ -77,7 +74,7 @@ class ClusterMonitor(Component):
     ) -> None:
         self._context = context
         self._plans = plans
-        self._publisher = publisher
+        self._status = status
         self._members = members
         self._regions = regions
         self._servers = servers
@@ -135,15 +132,16 @@ class ClusterMonitor(Component):
         plan = self._plans.plan
         now_ms = self._context.now_ms()
         active = self._overrides.active(now_ms)
+        status = self._status()
         return ClusterFacts(
             node=self._context.node,
             now_s=self._context.unix_s(),
             isolation_reason=self._isolation_reason(),
             nodes=self._nodes(now),
             edges=self._plans.config.edges.keys(),
-            regions=self._region_facts(),
+            regions=self._region_facts(status),
             services=[service for service in plan.services.values() if not service.home],
-            status=with_own_region(plan, self._publisher.status),
+            status=status,
             events=events,
             overrides=[self._describe_override(override, now_ms) for override in active],
             silences=[self._describe_silence(silence) for silence in self._silences()],
@@ -234,91 +232,41 @@ class ClusterMonitor(Component):
 
     # Health
 
-    def _region_facts(self) -> dict[str, RegionFacts]:
+    def _region_facts(self, status: Status) -> dict[str, RegionFacts]:
         """Return the regions as this node sees them. A node doesn't check its own region."""
+        config = self._plans.config
+        mirrors = config.mirrors
         regions = {}
-        health = self._regions.health
-        plan = self._plans.plan
-        balancers = self._plans.config.balancers
-        mirrors = self._plans.config.mirrors
-        for name in plan.regions:
-            default = State.UP if name == self._context.region else State.UNKNOWN
-            override = self._overrides.of_region(name, self._context.now_ms())
-            if isinstance(override, Hold) and health.evaluated.get(name) is State.DOWN:
-                override = None  # the outage is what matters
+        for name, region in self._plans.plan.regions.items():
             # While all regions fail at once, steering keeps states that the checks contradict.
-            is_kept = health.isolated or name in health.mass_failure.in_grace_period
-            if override is None and not is_kept:
-                state = health.evaluated.get(name, default)
-            elif override is None or isinstance(override, ForceUp):
-                state, _ = self._by_health(name) or (default, "")
-            else:
+            state, _ = self._regions.health.by_checks(name)
+            if name in status.regions and status.regions[name].forced in _TAKEN_OUT:
                 state = State.DRAINING
-            regions[name] = RegionFacts(
-                state, name in balancers, plan.regions[name], name in mirrors
-            )
+            elif name == self._context.region:
+                state = State.UP
+            regions[name] = RegionFacts(state, name in config.balancers, region, name in mirrors)
         return regions
 
-    def _by_health(self, region: str) -> tuple[State, str] | None:
-        """Return the state of a region by its health checks, and the reason; None if unknown.
-
-        Overrides are ignored. For a region that this node doesn't probe, the votes are used.
-        """
-        health = self._regions.health
-        if region == self._context.region:
-            reported = REGION_STATE.read(self._members.own)
-        else:
-            reported = health.self_report(region, time.monotonic())
-        if reported == SelfReportState.NO_SERVERS:  # its nodes still answer probes
-            return NO_SERVERS
-        if observation := health.observations.get(region):
-            return observation.tracker.state, observation.reason
-        votes = health.votes_on(region, time.monotonic())
-        for state in State:
-            if state in votes:
-                return state, "no other node reaches it"
-        return None
-
-    def state_by_health(self, region: str) -> State:
-        """Return the state that a region would have without its override."""
-        state, _ = self._by_health(region) or (State.UP, "")
-        return state
-
     def report(self) -> Mapping[str, object]:
-        """Report the health of this region and its servers where they have an override.
-
-        Other nodes need this because they don't check these servers.
-        """
-        region = self._context.region
+        """Report the health of this region's servers that have an override, since no other checks them."""
         by_target = {}
         for override in self._overrides.active(self._context.now_ms()):
-            target = OverrideTarget.parse(override.target)
-            if override.target == region:
-                # The override may make the self-report "draining", with or without servers.
-                has_servers = self._servers.has_servers()
-                by_target[region] = PASSING if has_servers else NO_SERVERS
-            elif target.region == region and not target.service:
+            target = override.parsed_target
+            if target.region == self._context.region and target.pool:
                 health = self._servers.by_health(str(target.server_key))
                 if health is not None:
                     by_target[override.target] = TargetHealth.of(*health)
         return {OVERRIDDEN_HEALTH.name: by_target} if by_target else {}
 
     def _describe_health(self, target: str) -> str | None:
-        """Describe the health of a target without its override, if it is known."""
-        now = time.monotonic()
-        checked = self._by_health(target)
-        if checked is not None and checked[0] is not State.UP:
-            return TargetHealth.of(*checked).text
+        """Describe the health of a region or a server, if it is known."""
+        if target == self._context.region:
+            return (PASSING if self._servers.has_servers() else NO_SERVERS).text
+        if target in self._regions.health.names:
+            return TargetHealth.of(*self._regions.health.by_checks(target)).text
         own = OVERRIDDEN_HEALTH.read(self._members.own)
-        others = self._members.values(OVERRIDDEN_HEALTH, now).values()
-        reported = [health[target] for health in (own, *others) if target in health]
-        if checked is None:
-            return reported[0].text if reported else None
-        if reported:
-            # One node with servers is enough for a region.
-            return (PASSING if PASSING in reported else reported[0]).text
-        is_draining = self._regions.health.self_report(target, now) is SelfReportState.DRAINING
-        return "it answers probes" if is_draining else PASSING.text
+        others = self._members.values(OVERRIDDEN_HEALTH, time.monotonic()).values()
+        return next((one[target].text for one in (own, *others) if target in one), None)
 
 
 def node_facts(

@@ -70,7 +70,7 @@ CLIENTS: ReportField[tuple[ReportedLocation, ...] | None] = declare_field(
     is_urgent=False,
 )
 
-# By the target of an override in the sender's region: the result of its health check.
+# For each server in the sender's region that has an override: the result of its health check.
 OVERRIDDEN_HEALTH: ReportField[Mapping[str, TargetHealth]] = declare_field(
     "overridden_health",
     Annotated[

@@ -12,7 +12,6 @@ from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
 from gslb.common.patterns import WILDCARDS_MAX
 from gslb.health.overrides import (
     OVERRIDES_MAX,
-    Exclusions,
     ForceUp,
     Hold,
     OverrideIndex,
@@ -26,7 +25,6 @@ from gslb.health.overrides import (
     sessions_end_in_s,
     violated_rule,
 )
-from gslb.model import State
 from tests.support.control.overrides import set_override
 
 NOW = 1_800_000_000_000
@@ -152,33 +150,6 @@ def test_override_ends_exactly_at_its_expiry():
     overrides = with_override(expires_ms=NOW + 1000)
     assert overrides.of_region("eu", NOW + 999)
     assert overrides.of_region("eu", NOW + 1000) is None
-
-
-@pytest.mark.parametrize(
-    ("actions", "health", "reason"),
-    [
-        ({}, State.UP, None),
-        ({}, State.DOWN, "unhealthy"),
-        ({"eu": "up"}, State.DOWN, None),
-        ({"eu": "drain"}, State.UP, "drain"),
-        ({"www@eu": "down"}, State.UP, "down"),
-        ({"www@eu": "up", "eu": "drain"}, State.UP, None),
-        ({"api@eu": "down"}, State.UP, None),
-        ({"eu": "weight:0"}, State.UP, "weight 0"),
-        ({"www@eu": "weight:0"}, State.UP, "weight 0"),
-        ({"eu": "weight:1"}, State.UP, None),
-    ],
-)
-def test_why_a_region_takes_no_new_clients_of_a_service(actions, health, reason):
-    overrides = Overrides("a")
-    for target, action in actions.items():
-        set_override(overrides, target, action, now_ms=NOW)
-    assert Exclusions(overrides, NOW).reason("eu", health, "www") == reason
-
-
-def test_an_override_for_all_services_does_not_exclude_the_region_itself():
-    for action in ("drain", "weight:0"):
-        assert Exclusions(with_override("*@eu", action), NOW).reason("eu", State.UP) is None
 
 
 def test_a_drain_says_how_long_resolvers_may_still_send_clients():

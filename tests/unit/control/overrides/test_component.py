@@ -10,6 +10,7 @@ from gslb.control.health.server_monitor import ServerMonitor
 from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.overrides.api import OverrideApi
 from gslb.control.overrides.component import OverrideControl
+from gslb.control.overrides.resolution import Facts
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import OVERRIDES_MAX
 from gslb.model import RegionStatus, State, Status
@@ -29,6 +30,7 @@ class Node:
         self.applied = 0
         self.name = name
         self.failing = {}
+        self.health = STATUS.regions
         self.remote_servers = None
         node = new_node(name, **settings)
         context, publisher = node.context, node.publisher
@@ -40,7 +42,7 @@ class Node:
         self.api = OverrideApi(
             context,
             self.plans,
-            publisher,
+            lambda: Facts(self.plans.plan, self.health, overrides=self.overrides.active()),
             self.overrides,
             None,
             ServingMonitor(self.members, ServerMonitor(publisher)),
@@ -305,7 +307,7 @@ def test_the_last_region_of_a_fence_needs_break_glass_while_it_is_down_too(new_n
     """The drain would end the page `service_down`, and the clients would stay."""
     node = with_steering(Node(new_node), Fence(countries={"DE": ("eu-west", "us-east")}))
     down = dict.fromkeys(("eu-west", "us-east"), RegionStatus(State.DOWN))
-    node.overrides._publisher.status = replace(STATUS, regions=STATUS.regions | down)
+    node.health = STATUS.regions | down
     node.apply("eu-west", "drain")  # us-east may come back
     with pytest.raises(ChangeRefused, match="would have no region left"):
         node.apply("us-east", "drain")

@@ -36,6 +36,7 @@ def cost(drained, *order, rules, recent=None, move_sessions=False, down=(), chai
         plan,
         Locator(None, plan.services),
         status,
+        replace(status, regions={**status.regions, drained: RegionStatus(State.DRAINING)}),
         recent,
         names,
         rules,

@@ -43,7 +43,9 @@ def clock(monkeypatch):
 def client_map_of(node):
     service = Service("www", tuple(REGIONS.values()), (Failover(("eu", "us")),))
     node.plans.plan, node.publisher.status = Plan("c", 1, REGIONS, {"www": service}, {}), HEALTHY
-    return client_map.ClientMap(node.context, node.plans, node.publisher, node.members, dict)
+    return client_map.ClientMap(
+        node.context, node.plans, node.members, lambda: node.publisher.status
+    )
 
 
 def with_eu(**changes):
@@ -134,16 +136,10 @@ async def test_services_that_are_steered_alike_share_one_result(new_node, monkey
     )
     node = new_node()
     node.plans.plan, node.publisher.status = Plan("c", 1, REGIONS, services, {}), status
-    clients = client_map.ClientMap(node.context, node.plans, node.publisher, node.members, dict)
+    clients = client_map.ClientMap(
+        node.context, node.plans, node.members, lambda: node.publisher.status
+    )
     for name in services:
         await clients.find()
         await clients.find(name)
     assert computed_for == [None, "s0", "s7", "s9", "reversed", "overflows", "f0", "f2"]
-
-
-def test_a_region_node_shows_clients_at_the_leader_that_its_checks_find(new_node):
-    node = new_node("eu-west/a")
-    clients = client_map.ClientMap(
-        node.context, node.plans, node.publisher, node.members, lambda: {"db": Leadership("us")}
-    )
-    assert clients.status.leaders["db"].region == "us"

@@ -1,0 +1,100 @@
+"""Runs the real decision on other facts, for previews, `explain` and the safety rules."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+
+from gslb.control.dns.claims.component import ClaimSync
+from gslb.control.health.leader_monitor import LeaderMonitor
+from gslb.control.health.region_monitor import RegionMonitor
+from gslb.control.overrides.component import OverrideControl
+from gslb.control.overrides.failback_monitor import FailbackMonitor
+from gslb.control.overrides.resolution import Facts, resolve
+from gslb.control.plans.component import Plans
+from gslb.model import OverrideTarget, RegionStatus, State, Status
+from gslb.runtime.publisher import Publisher
+
+
+class WhatIf:
+    """Answers which Status an edge would have, with the health that this node sees.
+
+    Nothing is saved, logged or published.
+
+    Attributes:
+        observed: The facts of the last evaluation. The evaluator sets them.
+    """
+
+    def __init__(
+        self,
+        plans: Plans,
+        publisher: Publisher,
+        overrides: OverrideControl,
+        regions: RegionMonitor,
+        leaders: LeaderMonitor,
+        failback: FailbackMonitor,
+        claims: ClaimSync,
+    ) -> None:
+        self.observed = Facts(plans.plan)
+        self._plans = plans
+        self._overrides = overrides
+        self._publisher = publisher
+        self._regions = regions
+        self._leaders = leaders
+        self._failback = failback
+        self._claims = claims
+
+    def facts(self) -> Facts:
+        """Return the current facts for all regions. A region node takes its own to be up."""
+        plan = self._plans.plan
+        regions = dict.fromkeys(plan.regions, RegionStatus(State.UNKNOWN))
+        if plan.balancer is not None:
+            here = plan.balancer.region
+            has_fault = self._publisher.status.draining and here not in self._overrides.draining()
+            regions[here] = RegionStatus(State.DRAINING if has_fault else State.UP)
+        return replace(
+            self.observed,
+            plan=plan,
+            regions=regions | dict(self.observed.regions),
+            overrides=self._overrides.active(),
+            claims=self._claims.names,
+        )
+
+    def current(self) -> Status:
+        """Return the current Status, with a region node's own region and all leaders."""
+        is_edge = self._plans.plan.balancer is None
+        return self._publisher.status if is_edge else self.status(self.facts())
+
+    def status(self, facts: Facts) -> Status:
+        """Return the Status that these facts lead to."""
+        status = resolve(facts, self._publisher.status)
+        # The clients that wait in a lost region would soon leave for one that is up.
+        served_last = {
+            service: names
+            for service, names in self._failback.last_resort().items()
+            if service in facts.plan.services
+            if not any(
+                (one := status.of(service, name)) and one.state is State.UP
+                for name in facts.plan.services[service].region_names
+            )
+        }
+        last_resort = self._regions.find_last_resort(status, time.monotonic()) | served_last
+        return replace(status, last_resort=last_resort, leaders=self._leaders.assume(status))
+
+    def without(self, region: str) -> Status:
+        """Return the Status that would result if a region were silent for longer than any delay."""
+        facts = self.facts()
+        elsewhere = {key for key in facts.services if OverrideTarget.parse(key).region != region}
+        status = self.status(
+            replace(
+                facts,
+                regions={**facts.regions, region: RegionStatus(State.DOWN, "assumed to be down")},
+                services={key: facts.services[key] for key in elsewhere},
+                kept={key for key in facts.kept if OverrideTarget.parse(key).region != region},
+            )
+        )
+        last_resort = {
+            key: tuple(name for name in names if name != region)
+            for key, names in status.last_resort.items()
+        }
+        return replace(status, last_resort=last_resort)
