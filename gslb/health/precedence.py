@@ -57,6 +57,10 @@ class Row(NamedTuple):
 PRECEDENCE = (
     Row({ForceUp}, ANY, UP, UP, _FORCED),
     Row({ForceDown}, ANY, DOWN, DOWN, _FORCED),
+    # A region that is switched off for maintenance must not get the clients of another that fails.
+    Row(
+        {Drain, DelayedFailback}, {DOWN}, DOWN, DRAINING, "drained ({override}), and down: {health}"
+    ),
     Row({Drain, DelayedFailback}, ANY, DRAINING, DRAINING, _FORCED),
     # Nobody has asked for a hold, so it excuses no failure.
     Row({Hold}, {DOWN, DRAINING}, None, None),

@@ -154,6 +154,11 @@ class RegionStatus:
     votes: tuple[int, int] = (0, 0)
     is_only_slow: bool = False
 
+    @property
+    def displayed_state(self) -> State:
+        """The state for operators. A drained region stays "draining" while it is switched off."""
+        return self.forced or self.state
+
 
 @dataclass(frozen=True, slots=True)
 class Leadership:

@@ -271,9 +271,10 @@ class StatusEvaluator:
     def _log_changes(self, old: Status, new: Status) -> None:
         for name, region in new.regions.items():
             previous = old.regions.get(name)
-            if region.state is not (previous.state if previous else State.UNKNOWN):
-                level = logging.INFO if region.state is State.UP else logging.WARNING
-                emit(log, "region", name, region.state.value, level=level, reason=region.reason)
+            state = region.displayed_state
+            if state is not (previous.displayed_state if previous else State.UNKNOWN):
+                level = logging.INFO if state is State.UP else logging.WARNING
+                emit(log, "region", name, state.value, level=level, reason=region.reason)
             if region.state is State.UP:
                 _log_traffic_weight(
                     name,

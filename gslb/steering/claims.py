@@ -47,6 +47,8 @@ def status_for_claims(service: Service, status: Status) -> Status:
 
 def with_claim(claim: RegionClaim, health: RegionStatus) -> RegionStatus:
     """Combine a claim with the service's state in its region. `traffic_weight_of` applies its weight."""
+    if claim.forced is State.DRAINING and health.state is State.DOWN:
+        return replace(health, forced=State.DRAINING)  # as in health/precedence.py
     if claim.forced is not None:
         return RegionStatus(claim.forced, claim.reason, claim.forced)
     if claim.readiness is ClaimReadiness.NONE and health.state is not State.DOWN:

@@ -590,13 +590,15 @@ def _best_available(
         if tier:
             return outcome, tier
 
-    # All regions are down. Answer anyway, but avoid those that an operator has forced down.
-    not_forced = tuple(
-        candidate
-        for candidate in candidates
-        if (status.of(service.name, candidate.region.name) or _NO_EVIDENCE).forced is not State.DOWN
+    # All regions are down. Answer anyway, but avoid those that an operator has taken out.
+    def forced(candidate: Candidate) -> State | None:
+        return (status.of(service.name, candidate.region.name) or _NO_EVIDENCE).forced
+
+    pool = (
+        tuple(candidate for candidate in candidates if not forced(candidate))
+        or tuple(candidate for candidate in candidates if forced(candidate) is not State.DOWN)
+        or tuple(candidates)
     )
-    pool = not_forced or tuple(candidates)
     if service.when_all_down is WhenAllDown.PRIMARY:
         pool = pool[:1]
     return "all_down", pool

@@ -619,7 +619,7 @@ class RegionMonitor(Component):
         evidence = self.evidence()
         regions = {
             name: MonitoredRegion(
-                state=status.state,
+                state=status.displayed_state,
                 reason=status.reason + self.addresses.omitted_text(name),
                 traffic_weight=status.traffic_weight,
                 evidence=evidence.get(name, {}),
@@ -643,7 +643,7 @@ class RegionMonitor(Component):
             for state in State:
                 put(
                     "gslb_region_state",
-                    region_status.state is state,
+                    region_status.displayed_state is state,
                     region=name,
                     state=state.value,
                 )

@@ -139,12 +139,12 @@ def _configuration_trials(facts: ClusterFacts) -> Iterator[str]:
 
 def _condition(facts: ClusterFacts, name: str, status: RegionStatus) -> str:
     """Return one word for a region's state that doesn't contradict its problems."""
-    if State.DOWN in {status.state, facts.regions[name].state}:
+    if State.DOWN in {status.displayed_state, facts.regions[name].state}:
         return State.DOWN.value
     if any(name in regions for regions in facts.status.held.values()):
         return "held"
     if status.state is not State.UP:
-        return status.state.value
+        return status.displayed_state.value
     problems = [problem for problem in facts.problems if problem.subject.site == name]
     if any(problem.rule == "region_degraded" for problem in problems):
         return "spillover"
@@ -170,7 +170,7 @@ def _region_row(
     location = region.region.location
     return ClusterRegion(
         name=name,
-        state=status.state,
+        state=status.displayed_state,
         reason=status.reason,
         forced=bool(status.forced),
         weight=status.traffic_weight.total,

@@ -9,8 +9,8 @@ The result is `Status.last_resort`. In order of preference:
 3. With `when_all_down: last_good`, the regions that were up last (see uptimes.py).
 
 If there are none of any kind, the steering engine follows `when_all_down`. A region that an
-operator has forced down is never chosen. The regions inside a fence have their own entry, because
-its clients can't use the others.
+operator has forced down is never chosen, and a drained one only if no other is as good. The regions
+inside a fence have their own entry, because its clients can't use the others.
 
 For example, three regions are down, and last passed a probe 1 s, 3 s and 8 s ago. The first two are
 chosen, and the third is too far behind them. After 10 s more without an answer, none counts as
@@ -53,8 +53,12 @@ def last_resort(
     for service, key, regions in _failover_groups(services, fences or {}):
         if any(_is_usable(status.of(service.name, name), expired=expired) for name in regions):
             continue
-        names = [name for name in regions if not _is_forced_down(status.of(service.name, name))]
+        names = [
+            name for name in regions if _forced(status.of(service.name, name)) is not State.DOWN
+        ]
         answering = _answering_regions(names, health, now)
+        in_service = (name for name in answering if not _forced(status.of(service.name, name)))
+        answering = tuple(in_service) or answering
         if service.when_all_down is WhenAllDown.PRIMARY:
             answering = answering[:1]
         elif service.when_all_down is WhenAllDown.LAST_GOOD:
@@ -81,8 +85,8 @@ def _is_usable(region: RegionStatus | None, *, expired: bool) -> bool:
     )
 
 
-def _is_forced_down(region: RegionStatus | None) -> bool:
-    return region is not None and region.forced is State.DOWN
+def _forced(region: RegionStatus | None) -> State | None:
+    return None if region is None else region.forced
 
 
 def _answering_regions(names: Collection[str], health: RegionHealth, now: float) -> tuple[str, ...]:

@@ -17,8 +17,8 @@ none              up         unknown    draining   down
 patience          up         up         up         up
 up                up!        up!        up!        up!
 down              down!      down!      down!      down!
-drain             draining!  draining!  draining!  draining!
-delayed_failback  draining!  draining!  draining!  draining!
+drain             draining!  draining!  draining!  down!
+delayed_failback  draining!  draining!  draining!  down!
 hold              draining!  draining!  draining   down
 """
 HEALTHS, *ROWS = map(str.split, EXPECTED.strip().splitlines())
@@ -64,6 +64,7 @@ def test_no_row_is_hidden_by_those_before_it():
         ("hold", State.DOWN, "refused"),
         ("hold", State.UP, "held for manual failback until `gslb undrain eu`"),
         ("up", State.DOWN, "an override forces it: disks, set by ada"),
+        ("drain", State.DOWN, "drained (disks, set by ada), and down: refused"),
         ("patience", State.DOWN, "kept for `failover_delay`, but down: refused"),
     ],
 )

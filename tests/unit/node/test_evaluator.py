@@ -156,3 +156,27 @@ async def test_an_override_does_not_change_health(new_edge, action, report, heal
         edge.reports["eu-west"] = report
         edge.run(10)
         assert edge.components.regions.health.by_checks("eu-west") == health
+
+
+@pytest.mark.parametrize(
+    ("drained", "reports", "regions"),
+    [
+        (["eu-west"], (None, "no_servers", None), {"us-east"}),
+        (["eu-west"], ("no_servers", "no_servers", None), {"us-east"}),
+        (["eu-west"], ("no_servers", "no_servers", "no_servers"), {"us-east"}),
+        (["eu-west"], ("no_servers", None, None), {"eu-west"}),
+        (["eu-west"], ("up", "no_servers", None), {"eu-west"}),
+        (["eu-west", "ap-south"], (None, None, "up"), {"ap-south"}),
+        (["eu-west", "ap-south"], ("no_servers", None, "up"), {"ap-south"}),
+    ],
+)
+async def test_a_drained_region_is_a_last_resort_only_as_far_as_it_works(
+    new_edge, drained, reports, regions
+):
+    with new_edge() as edge:
+        for name in drained:
+            edge.override(name, "drain")
+        edge.reports = dict(zip(REGIONS, reports, strict=True))
+        edge.run(10)
+        assert edge.regions(ORDERED) == regions
+        assert edge.status.regions["eu-west"].displayed_state is State.DRAINING

@@ -6,7 +6,7 @@ import pytest
 
 from gslb.model import Client, ClientNetwork, Location, Region, RegionStatus, Service, State, Status
 from gslb.model.steering import ClaimReadiness, RegionClaim
-from gslb.steering.claims import status_for_claims
+from gslb.steering.claims import status_for_claims, with_claim
 from gslb.steering.engine import decide, views
 from gslb.steering.policies.fence import Fence
 from gslb.steering.traffic_weight import traffic_weight_of
@@ -72,3 +72,9 @@ def test_an_override_and_the_share_of_a_claim_apply_to_its_name():
     status = status_for_claims(service, Status(regions=regions))
     assert status.of("*.test", "a") == RegionStatus(State.DOWN, "", forced=State.DOWN)
     assert traffic_weight_of(service, "b", status).total == 0.25
+
+
+def test_the_drain_of_a_name_does_not_revive_a_region_that_is_down():
+    claim = RegionClaim("a", forced=State.DRAINING)
+    assert with_claim(claim, RegionStatus(State.UP)).state is State.DRAINING
+    assert with_claim(claim, RegionStatus(State.DOWN)).state is State.DOWN
