@@ -326,7 +326,9 @@ class Recorder:
         """Take all servers from the primary region of a service with a manual failback."""
         cluster = self._cluster
         cluster.output("override", "force", "down", "dublin/web", "--break-glass")
+        cluster.output("drain", "dublin/web/dublin-web-1")
         cluster.wait(3)
+        cluster.output("undrain", "dublin/web/dublin-web-1")
         cluster.output("undrain", "dublin/web")
 
     def _look(self) -> None:

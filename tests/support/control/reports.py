@@ -205,7 +205,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "since_ms": now_ms,
             }
         ],
-        "overridden_health": {region: ["down", "no servers left"]},
+        "overridden_health": {f"{region}/web/web-1": ["down", "status 503"]},
         "stays": [[f"www.{region}.test", "web", "no_better", regions[0], 0.31, int(unix_s) + 40]],
         "throughput": {"total": True, "services": {f"www.{region}.test": True}},
         "traffic": {

@@ -1,13 +1,15 @@
 """Every combination of health, override and patience."""
 
 from dataclasses import replace
+from types import NoneType
 from typing import get_args
 
 import pytest
 
-from gslb.health.overrides import StateOverride
-from gslb.health.precedence import PRECEDENCE, combine
+from gslb.health.overrides import ForceDown, ForceUp, StateOverride
+from gslb.health.precedence import ANY, PRECEDENCE, combine
 from gslb.model import RegionStatus, State
+from tests.support.clusters.sandbox import ROOT
 from tests.support.control.overrides import active_overrides
 
 # The state by override and health. A "!" means that a failure is expected, and doesn't page.
@@ -47,6 +49,20 @@ def test_the_state(action, health, expected):
 def test_the_expectations_cover_all_kinds_and_states():
     assert {type(override(action)) for action in ACTIONS} == set(get_args(StateOverride))
     assert set(HEALTHS) == set(State)
+
+
+def test_the_architecture_shows_the_table():
+    names = {type(override(action)): action.replace("_", " ") for action in ACTIONS}
+    names |= {ForceUp: "force up", ForceDown: "force down", NoneType: "none"}
+    lines = []
+    for row in PRECEDENCE:
+        kinds = ", ".join(name for kind, name in names.items() if kind in row.overrides)
+        health = (
+            "any" if row.health == ANY else ", ".join(one for one in State if one in row.health)
+        )
+        patience, pages = "yes" if row.needs_patience else "any", "no" if row.forced else "yes"
+        lines.append(f"| {kinds} | {health} | {patience} | {row.state or 'by health'} | {pages} |")
+    assert "\n".join(["--- |", *lines, "\n"]) in (ROOT / "gslb/ARCHITECTURE.md").read_text()
 
 
 def test_no_row_is_hidden_by_those_before_it():
