@@ -279,6 +279,7 @@ class Recorder:
         self._run("alerts unsilence", "error_rate")
         self._run("alerts silence", "latency --for 1d --reason test")
         self._run("override force", "up virginia")
+        self._run("override force", "up dublin/web/dublin-web-1 --for 5s")
         self._run("drain --dry-run", "virginia")
         hold_connection(cluster, "virginia-web-2", "virginia-a", CACHE_PORT)
         self._run("drain", "virginia --break-glass")
@@ -326,9 +327,7 @@ class Recorder:
         """Take all servers from the primary region of a service with a manual failback."""
         cluster = self._cluster
         cluster.output("override", "force", "down", "dublin/web", "--break-glass")
-        cluster.output("drain", "dublin/web/dublin-web-1")
         cluster.wait(3)
-        cluster.output("undrain", "dublin/web/dublin-web-1")
         cluster.output("undrain", "dublin/web")
 
     def _look(self) -> None:

@@ -568,7 +568,7 @@ GUARDS = [
     Guard(
         34,
         "gslb/control/overrides/manual_failback.py",
-        "if not keeps_sessions(services[name], region)",
+        "if not (isinstance(hold, Drain) and hold.sessions_until_ms > hold.since_ms)",
         "if False",
         "tests/simulation/test_manual_failback.py -k websockets_move",
     ),
