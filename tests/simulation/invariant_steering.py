@@ -38,6 +38,7 @@ from tests.simulation.trace import (
 # These times are those of a local network. `travel_s` adds what the distance costs.
 FAILOVER_S = 3.0
 FRESH_S = 3.0  # the last view of an observer counts for this long
+GRACE_PERIOD_S = 30.0  # the default of `probe.grace_period`
 SPREAD_S = 2.0  # an override reaches all nodes, also those that wait for a retransmission
 SWITCH_S = 5.0  # three failed checks of the old leader, and two good ones of the new one
 ANSWER_MAX_S = 2.0  # a slow or frozen edge may answer this long after `Answer.at_s`
@@ -100,6 +101,17 @@ class Faults:
         """Return whether an edge, a region or the store was undisturbed, and had recovered."""
         steps = self.during(DISCONNECTING, from_s - NODE_RECOVERY_S, to_s)
         return not any(self.involves(step, name) for step in steps)
+
+    def answers_probes(self, region: str, from_s: float, to_s: float) -> bool:
+        """Return whether the nodes of a region were undisturbed. Its servers may all have failed."""
+        servers = self.topology.servers
+        steps = self.during(DISCONNECTING, from_s - NODE_RECOVERY_S, to_s)
+        return not any(self.involves(s, region) and s.hosts.isdisjoint(servers) for s in steps)
+
+    def is_forced(self, action: Action, region: str, at_s: float) -> bool:
+        """Return whether an edge may have this override. One that was cut off learns its end late."""
+        steps = self.during({action}, at_s - REGION_RECOVERY_S, at_s + ANSWER_MAX_S)
+        return any(step.host == region for step in steps)
 
     def can_share(self, node: str, other: str, from_s: float, to_s: float) -> bool:
         """Return whether two nodes and at least one Redis were undisturbed."""
@@ -175,10 +187,13 @@ class Faults:
             return until_s + GRADUAL_RETURN_S
         return until_s
 
+    def permitted(self, answer: Answer) -> list[str]:
+        """Return the regions that the fences permit for the client of an answer."""
+        return [FENCE_REGION] if _is_fenced(answer) else self.topology.regions
+
     def has_alternative(self, region: str, answer: Answer) -> bool:
         """Return whether another region is permitted for the client of an answer, and healthy."""
-        regions = [FENCE_REGION] if _is_fenced(answer) else self.topology.regions
-        others = (other for other in regions if other != region)
+        others = (other for other in self.permitted(answer) if other != region)
         return any(self.is_healthy(other, answer.edge, answer.at_s) for other in others)
 
 
@@ -236,7 +251,12 @@ def fences_hold(scenario: Scenario, trace: Trace) -> Iterator[str]:
 
 
 def answers_leave_dead_regions(scenario: Scenario, trace: Trace) -> Iterator[str]:
-    """An edge with fresh evidence leaves a dead region in time, if there is an alternative."""
+    """Promise 5: a connected edge names no silent region while an allowed one answers (rule 6).
+
+    It leaves at once for a healthy region. For any other, such as a drained one or one without
+    servers, it may wait for `probe.grace_period`. A forced state, a leader and a manual failback take
+    precedence. So would `when_all_down: fallback`, but these scenarios have the default.
+    """
     faults = Faults(scenario)
     for death in _deaths(faults):
         deadline_s = _failover_deadline_s(faults, death)
@@ -244,7 +264,8 @@ def answers_leave_dead_regions(scenario: Scenario, trace: Trace) -> Iterator[str
             if (
                 deadline_s < answer.at_s < death.until_s
                 and death.host in answer.regions
-                and _can_fail_over(faults, death, answer)
+                and not faults.is_forced(Action.FORCE_UP, death.host, answer.at_s)
+                and (_can_fail_over(faults, death, answer) or _has_waited(faults, death, answer))
             ):
                 yield f"{answer.at_s - death.at_s:.2f} s after '{death}': {answer}"
 
@@ -282,10 +303,7 @@ def _failover_deadline_s(faults: Faults, death: Step) -> float:
 
 
 def _can_fail_over(faults: Faults, death: Step, answer: Answer) -> bool:
-    """Return whether the edge has fresh evidence of a death, and an alternative."""
-    forced_up = faults.during({Action.FORCE_UP}, answer.at_s - REGION_RECOVERY_S, answer.at_s)
-    if any(step.host == death.host for step in forced_up):
-        return False
+    """Return whether the edge has fresh evidence of a death, and a healthy alternative."""
     # The votes of a slow observer are late, and may keep the others from a majority.
     is_recent = answer.at_s < death.at_s + stall_s(death.action) + NODE_RECOVERY_S
     if is_recent and faults.during(DEGRADING, death.at_s - FRESH_S, answer.at_s):
@@ -296,6 +314,19 @@ def _can_fail_over(faults: Faults, death: Step, answer: Answer) -> bool:
             return False
     is_connected = faults.is_connected(answer.edge, death.at_s, answer.at_s)
     return is_connected and faults.has_alternative(death.host, answer)
+
+
+def _has_waited(faults: Faults, death: Step, answer: Answer) -> bool:
+    """Return whether the edge has seen the death, and an allowed region answer, for the longest wait."""
+    since_s = answer.at_s - GRACE_PERIOD_S - failover_s(faults.topology, death.action)
+    until_s = answer.at_s + ANSWER_MAX_S
+    if since_s < death.at_s or not faults.is_connected(answer.edge, since_s, until_s):
+        return False
+    return any(
+        faults.answers_probes(region, since_s, until_s)
+        and not faults.is_forced(Action.FORCE_DOWN, region, answer.at_s)
+        for region in faults.permitted(answer)
+    )
 
 
 def healthy_regions_stay(scenario: Scenario, trace: Trace) -> Iterator[str]:

@@ -12,7 +12,7 @@ from gslb.control.rollout.models import ConfigurationState, RolloutStatus
 from tests.simulation.cluster import Cluster
 from tests.simulation.faults import set_primary
 from tests.simulation.processes import clock
-from tests.simulation.scenario import EXPIRES, OVERRIDES, Action, Step
+from tests.simulation.scenario import BREAK_GLASS, EXPIRES, OVERRIDES, Action, Step
 from tests.simulation.trace import NEAREST, Command
 
 T = TypeVar("T")
@@ -78,6 +78,8 @@ class Operator:
         }[step.action]
         if step.variant == EXPIRES:
             command += ["--for", f"{step.for_s:g}s"]
+        elif step.variant == BREAK_GLASS:
+            command += ["--break-glass"]
         accepted = yield from self._run(step.on, *command, "--reason", "maintenance")
         if accepted:
             yield step.for_s

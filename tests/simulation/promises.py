@@ -6,6 +6,8 @@
 3. A lasting outage moves the users and pages somebody, with no all-clear while requests fail.
 4. A short fault moves nobody, and pages nobody.
 
+A fifth is about DNS answers, so it is in invariant_steering.py: `answers_leave_dead_regions`.
+
 They never look into a node. Each kind of scenario says in its `Terms` what it has done to the cluster.
 """
 

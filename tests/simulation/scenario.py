@@ -18,6 +18,7 @@ SHARED_HOSTS_SHARE = 0.25  # of random scenarios, and half of them have only two
 DUAL_STACK_SHARE = 0.25  # of random scenarios
 BALANCER_SHARE = 0.5  # of those with several nodes in a region, and neither of the above
 MANUAL_EVERY = 4  # seeds that are one more than a multiple of this have a manual failback
+SHORTAGE_EVERY = 4  # seeds that are three more than a multiple of this leave no region up
 FEATURE_SHARE = 0.3  # of random scenarios have each feature
 OPERATION_SHARE = 0.4  # of random steps are operations
 BUNDLE_SHARE = 0.3  # of random scenarios use `gslb apply` instead of `gslb reload`
@@ -25,6 +26,7 @@ BUNDLE_SHARE = 0.3  # of random scenarios use `gslb apply` instead of `gslb relo
 ROUND_TRIPS_S = (None, None, None, 0.4)
 LOSSES = (0.0, 0.0, 0.01, 0.03)
 EXPIRES = "expires"  # the variant of an override that ends by `--for`, not by a command
+BREAK_GLASS = "break_glass"  # the variant of an override that ignores the safety rules
 INBOUND = "inbound"  # the variant of broken IPv6 in which the host can still connect to others
 BAD_CONFIGURATIONS = ("invalid", "check", "moves")  # see operations.py
 SKIP_CANARY = "skip_canary"  # a variant of an apply
@@ -113,7 +115,7 @@ class Step:
 
     Attributes:
         host: A node, a server, a Redis or a whole region.
-        variant: EXPIRES or "" for an override; one of BAD_CONFIGURATIONS for a bad reload;
+        variant: EXPIRES, BREAK_GLASS or "" for an override; one of BAD_CONFIGURATIONS for a bad reload;
             INBOUND or "" for broken IPv6; SKIP_CANARY or "" for an apply; one of FORGERIES for a forged bundle.
         on: The node on whose host the operator runs the commands, when it is running.
         accepted: False for a played operation whose first command has failed.
@@ -282,6 +284,8 @@ def generate(seed: int) -> Scenario:
         steps.append(_random_ipv6_fault(of_families, topology))
     if topology.nodes_per_region > 1:
         steps += random_node_loss(of_nodes, topology)
+    if seed % SHORTAGE_EVERY == 3:
+        steps += _random_shortage(random.Random(f"shortage {seed}"), topology)
     return replace(scenario, steps=tuple(sorted(steps, key=lambda step: step.at_s)))
 
 
@@ -352,6 +356,28 @@ def random_node_loss(chance: random.Random, topology: Topology) -> list[Step]:
     action = chance.choice([*sorted(FATAL), Action.PARTITION, Action.PARTITION])
     peers = topology.servers_of(region) if action is Action.PARTITION else [""]
     return [Step(action, node, at_s, for_s, peer) for peer in peers]
+
+
+def _random_shortage(chance: random.Random, topology: Topology) -> list[Step]:
+    """Return steps that leave no region up: one is silent, one answers, and one or more are drained.
+
+    Independent steps hardly ever do that for longer than `probe.grace_period`, as promise 5 needs.
+    """
+    at_s = round(WARM_UP_S + chance.uniform(0, 60), 1)
+    for_s = round(chance.uniform(60, 80), 1)
+    regions = chance.sample(topology.regions, topology.region_count)
+    drained = regions[: chance.randint(1, len(regions) - 1)]
+    # The safety rules would refuse most of these drains, such as that of the fence's only region.
+    steps = [Step(Action.DRAIN, region, at_s, for_s, variant=BREAK_GLASS) for region in drained]
+    silent = chance.choice((regions[0], regions[0], regions[-1]))
+    answering = chance.choice([region for region in regions if region != silent])
+    for region in regions:
+        from_s = round(at_s + chance.uniform(3, 10), 1)
+        if region == silent or (region != answering and chance.random() < 0.5):
+            steps.append(Step(chance.choice(sorted(FATAL)), region, from_s, for_s))
+        elif region not in drained or chance.random() < 0.5:
+            steps += [Step(Action.KILL, one, from_s, for_s) for one in topology.servers_of(region)]
+    return steps
 
 
 def _random_fault(chance: random.Random, topology: Topology, at_s: float, for_s: float) -> Step:

@@ -5,10 +5,23 @@ from dataclasses import replace
 
 import pytest
 
+from tests.simulation.invariant_steering import answers_leave_dead_regions
 from tests.simulation.invariants import check
 from tests.simulation.promises import PROMISES, Outage, Terms
+from tests.simulation.scenario import FATAL, Action, Scenario, Step, generate
+from tests.simulation.test_scenarios import play
 from tests.simulation.topology import Topology
-from tests.simulation.trace import Command, Execution, Notification, Request, Trace
+from tests.simulation.trace import (
+    FENCED,
+    LEADER,
+    NEAREST,
+    Answer,
+    Command,
+    Execution,
+    Notification,
+    Request,
+    Trace,
+)
 
 A, B = "dublin", "virginia"
 NOTHING = Terms(Topology())
@@ -126,3 +139,61 @@ def test_a_promise_tells_a_wrong_ledger_from_a_right_one(name):
             assert violated(replace(terms, **repair), trace) == [], repair
         else:
             assert violated(terms, replace(trace, **repair)) == [], repair
+
+
+# Promise 5
+
+DRAINED = Step(Action.DRAIN, A, at_s=20, for_s=45)
+SWITCHED_OFF = Step(Action.POWER_OFF, A, at_s=22, for_s=40)
+NO_SERVERS = tuple(Step(Action.KILL, name, 22, 40) for name in Topology().servers_of(B))
+TO_SILENT = Answer(60, "edge-1", NEAREST, "berlin", "NOERROR", (A,), ttl_s=10)
+
+
+def is_broken(answer, *steps):
+    return any(answers_leave_dead_regions(Scenario(1, Topology(), steps), Trace(answers=[answer])))
+
+
+def test_a_region_that_answers_must_replace_a_silent_one_after_the_grace_period():
+    for steps in (NO_SERVERS, [replace(DRAINED, host=B)], [*NO_SERVERS, DRAINED]):
+        assert is_broken(TO_SILENT, SWITCHED_OFF, *steps)
+        assert not is_broken(replace(TO_SILENT, at_s=50), SWITCHED_OFF, *steps)
+
+
+@pytest.mark.parametrize(
+    "excuse",
+    [
+        replace(DRAINED, action=Action.FORCE_UP),
+        replace(DRAINED, action=Action.FORCE_DOWN, host=B),
+        replace(SWITCHED_OFF, host=B),
+        replace(SWITCHED_OFF, action=Action.ISOLATE, host="edge-1"),
+    ],
+    ids=str,
+)
+def test_a_silent_region_may_stay_if_the_edge_has_no_choice(excuse):
+    assert not is_broken(TO_SILENT, SWITCHED_OFF, *NO_SERVERS, excuse)
+
+
+@pytest.mark.parametrize("service", [FENCED, LEADER])
+def test_a_fence_and_a_leader_keep_their_silent_region(service):
+    answer = replace(TO_SILENT, service=service, regions=(B,))
+    assert not is_broken(answer, replace(SWITCHED_OFF, host=B))
+
+
+def test_the_search_often_has_a_drained_and_silent_region_that_clients_must_leave():
+    def has_one(scenario):
+        drained = {step.host for step in scenario.steps if step.action is Action.DRAIN}
+        answers = [
+            replace(TO_SILENT, at_s=step.at_s + 50, regions=(step.host,))
+            for step in scenario.steps
+            if step.action in FATAL and step.host in drained
+        ]
+        return any(answers_leave_dead_regions(scenario, Trace(answers=answers)))
+
+    assert sum(has_one(generate(seed)) for seed in range(200)) >= 20
+
+
+@pytest.mark.slow
+def test_a_region_without_servers_is_preferred_to_one_that_is_drained_and_off(new_cluster):
+    trace = play(new_cluster, DRAINED, SWITCHED_OFF, *NO_SERVERS)
+    during = (one for one in trace.answers if DRAINED.at_s + 1 < one.at_s < SWITCHED_OFF.until_s)
+    assert {answer.regions for answer in during} == {(B,)}

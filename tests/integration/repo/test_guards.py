@@ -140,6 +140,13 @@ GUARDS = [
     ),
     Guard(
         6,
+        "gslb/health/precedence.py",
+        "{Drain, DelayedFailback}, {DOWN},",
+        "(), {DOWN},",
+        "tests/simulation/test_promises.py -k drained_and_off",
+    ),
+    Guard(
+        6,
         "gslb/control/overrides/manual_failback.py",
         "elif service.has_manual_failback_in(region.name):",
         "elif False:",
