@@ -35,7 +35,7 @@ _FORCED = "an override forces it: {override}"
 _HELD = "held for manual failback until `gslb undrain {target}`"
 
 
-class Row(NamedTuple):
+class _Row(NamedTuple):
     """One row of PRECEDENCE. It applies to these kinds of `overrides`, at these states of `health`.
 
     Attributes:
@@ -55,18 +55,20 @@ class Row(NamedTuple):
 
 # The first row that applies decides.
 PRECEDENCE = (
-    Row({ForceUp}, ANY, UP, UP, _FORCED),
-    Row({ForceDown}, ANY, DOWN, DOWN, _FORCED),
+    _Row({ForceUp}, ANY, UP, UP, _FORCED),
+    _Row({ForceDown}, ANY, DOWN, DOWN, _FORCED),
     # A region that is switched off for maintenance must not get the clients of another that fails.
-    Row(
+    _Row(
         {Drain, DelayedFailback}, {DOWN}, DOWN, DRAINING, "drained ({override}), and down: {health}"
     ),
-    Row({Drain, DelayedFailback}, ANY, DRAINING, DRAINING, _FORCED),
+    _Row({Drain, DelayedFailback}, ANY, DRAINING, DRAINING, _FORCED),
     # Nobody has asked for a hold, so it excuses no failure.
-    Row({Hold}, {DOWN, DRAINING}, None, None),
-    Row({Hold}, ANY, DRAINING, DRAINING, _HELD),
-    Row({NoneType}, ANY - {UP}, UP, None, "kept for `failover_delay`, but {state}: {health}", True),
-    Row({NoneType}, ANY, None, None),
+    _Row({Hold}, {DOWN, DRAINING}, None, None),
+    _Row({Hold}, ANY, DRAINING, DRAINING, _HELD),
+    _Row(
+        {NoneType}, ANY - {UP}, UP, None, "kept for `failover_delay`, but {state}: {health}", True
+    ),
+    _Row({NoneType}, ANY, None, None),
 )
 # A kind of override without a row stops the import here.
 _ROWS = {
