@@ -59,7 +59,10 @@ class RequestWait:
 
 
 def restart_timeout_s(pool: Pool, plan: Plan) -> float:
-    """Return a pool's `restart_timeout`. By default, it has one if a failover may log users out."""
+    """Return a pool's `restart_timeout`. By default, it has one unless a failover costs nothing.
+
+    A failover may log users out. Without another region, a request that doesn't wait fails.
+    """
     if pool.restart_timeout_s is not None:
         return pool.restart_timeout_s
     if pool.panic == "fail":
@@ -67,7 +70,7 @@ def restart_timeout_s(pool: Pool, plan: Plan) -> float:
     known = PoolServices.of(plan)
     for name in known.local.intersection(known.by_pool.get(pool.name, ())):
         service = plan.services[name]
-        if len(service.regions) > 1 and service.spillover is not Spillover.ALWAYS:
+        if len(service.regions) == 1 or service.spillover is not Spillover.ALWAYS:
             return RESTART_TIMEOUT_S
     return 0.0
 

@@ -203,10 +203,10 @@ def test_one_of_two_servers_goes_down_without_delay(new_cluster):
     assert not cluster.logged("dublin", "restarting")
 
 
-def with_a_server_down(new_cluster):
+def with_a_server_down(new_cluster, **service):
     """Starts two servers, and stops APP until a regular check has just marked it down."""
     health = {"type": "http", "path": "/health", "interval": "10s", "rise": 1}
-    cluster = running(new_cluster, {"health": health}, servers=2)
+    cluster = running(new_cluster, {"health": health}, servers=2, **service)
     cluster.kill(APP)
     cluster.until(lambda: cluster.logged("dublin", f"{APP} is down"), 20)
     return cluster
@@ -216,8 +216,9 @@ def checks_of(cluster, name):
     return sum(" /health " in head for head in cluster.servers[name].requests)
 
 
-def test_a_rolling_restart_does_not_wait_for_the_next_check(new_cluster):
-    cluster = with_a_server_down(new_cluster)
+@pytest.mark.parametrize("service", [{}, {"regions": ["dublin"]}], ids=["two regions", "one"])
+def test_a_rolling_restart_does_not_wait_for_the_next_check(new_cluster, service):
+    cluster = with_a_server_down(new_cluster, **service)
     cluster.start(APP)
     cluster.kill(OTHER_APP)
     cluster.wait(0.1)

@@ -297,8 +297,8 @@ class PoolSection(Section):
         alias="restart_timeout",
         description=(
             "when the last server fails, the failover and the requests that it refuses wait this long "
-            "for it: see docs/reference/health.md; default: 4.5s, or 0s with `spillover: always`, "
-            "`panic: fail` or a single region"
+            "for it: see docs/reference/health.md; default: 4.5s, or 0s with `spillover: always` "
+            "or `panic: fail`"
         ),
     )
     retries: Annotated[Retries, AfterValidator(_separate_retry_statuses)] = Field(
