@@ -472,8 +472,8 @@ class Overrides(LwwMap[Override]):
     """All overrides of the cluster, as far as this node knows them.
 
     `add` records an override of this node, and the inherited `merge` adds the overrides
-    that other nodes report. The query methods return only overrides that are active at `now_ms`, a
-    time on the node's clock (see runtime/clock.py).
+    that other nodes report. `now_ms` is always a time on the node's clock (see runtime/clock.py).
+    To find the override of a name, pass the `active` ones to an OverrideIndex.
     """
 
     def __init__(self, node: str) -> None:
@@ -533,17 +533,6 @@ class Overrides(LwwMap[Override]):
         """Return `Status.passed_drills`."""
         removals = (one for one in self.entries.values() if isinstance(one, Removal))
         return frozenset(one.target for one in removals if one.has_passed)
-
-    def states(self, now_ms: int) -> list[StateOverride]:
-        """Return the active overrides that drain a target, or force it up or down."""
-        return states_in(self.active(now_ms))
-
-    def weights(self, now_ms: int) -> list[Weight]:
-        return weights_in(self.active(now_ms))
-
-    def of_region(self, region: str, now_ms: int) -> StateOverride | None:
-        """Return the override that sets the state of a region, if there is one."""
-        return latest_match(self.states(now_ms), region)
 
 
 def states_in(overrides: Iterable[Override]) -> list[StateOverride]:

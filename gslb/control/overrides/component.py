@@ -54,6 +54,7 @@ from gslb.health.overrides import (
     requested_state,
     states_in,
     stops_clients,
+    weights_in,
 )
 from gslb.model import Factor, NodeId, OverrideTarget, ServerKey, State
 from gslb.model.problems import Problem
@@ -204,7 +205,7 @@ class OverrideControl(Component):
         """
         now_ms = self._context.now_ms()
         for name in recovered:
-            for target, until_ms in failback_drains(name, self._plans.plan, self.overrides, now_ms):
+            for target, until_ms in failback_drains(name, self._plans.plan, self.active(), now_ms):
                 delay = DelayedFailback(
                     target=target,
                     reason="it has recovered, and its failback is delayed",
@@ -370,7 +371,7 @@ class OverrideControl(Component):
 
     def region_weights(self) -> dict[str, Factor]:
         """Return the weights that overrides set, by region and by `service@region`."""
-        return weight_factors(self.overrides.weights(self._context.now_ms()), self._plans.plan)
+        return weight_factors(self.active(), self._plans.plan)
 
     def of_node(self) -> Drain | ForceUp | None:
         """Return the override that drains this region node alone, or forces it up.
@@ -432,8 +433,8 @@ class OverrideControl(Component):
         )
 
     def gauge(self, put: Callable[..., None]) -> None:
-        now_ms = self._context.now_ms()
-        actions = [action_of(override) for override in self.overrides.states(now_ms)]
+        active = self.active()
+        actions = [action_of(override) for override in states_in(active)]
         for action in ("drain", "up", "down"):
             put("gslb_overrides", actions.count(action), action=action)
-        put("gslb_overrides", len(self.overrides.weights(now_ms)), action="weight")
+        put("gslb_overrides", len(weights_in(active)), action="weight")

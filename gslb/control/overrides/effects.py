@@ -46,9 +46,9 @@ def overrides_by_server(active: Collection[Override], region: str, plan: Plan) -
     return ServerOverrides(by_server(states), by_server(weights))
 
 
-def weight_factors(weights: Iterable[Weight], plan: Plan) -> dict[str, Factor]:
+def weight_factors(active: Iterable[Override], plan: Plan) -> dict[str, Factor]:
     """Return the weights that overrides set, by region and by `service@region`."""
-    weights = [override for override in weights if not override.parsed_target.pool]
+    weights = [override for override in weights_in(active) if not override.parsed_target.pool]
     if not weights:
         return {}
     index = OverrideIndex(weights)

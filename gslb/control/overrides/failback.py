@@ -6,14 +6,14 @@ manual_failback.py has the rules for `manual`, which begin with the loss.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
-from gslb.health.overrides import DelayedFailback, OverrideIndex, Overrides
+from gslb.health.overrides import DelayedFailback, Override, OverrideIndex, states_in
 from gslb.model import OverrideTarget, Plan, service_key
 
 
 def failback_drains(
-    recovered: str, plan: Plan, overrides: Overrides, now_ms: int
+    recovered: str, plan: Plan, active: Iterable[Override], now_ms: int
 ) -> Iterator[tuple[str, int]]:
     """Yield the target and the end of each drain for a region or service that has recovered.
 
@@ -23,11 +23,10 @@ def failback_drains(
     Args:
         recovered: A region, or `service@region` if only this service was down there.
         plan: The current Plan.
-        overrides: The current overrides.
+        active: The active overrides.
         now_ms: The time on the node's clock.
     """
-    states = overrides.states(now_ms)
-    index = OverrideIndex(one for one in states if not isinstance(one, DelayedFailback))
+    index = OverrideIndex(one for one in states_in(active) if not isinstance(one, DelayedFailback))
     for target, delay_s in _failback_delays(recovered, plan).items():
         parsed = OverrideTarget.parse(target)
         if not delay_s or math.isinf(delay_s) or index.of_service(parsed.service, parsed.region):

@@ -58,7 +58,7 @@ def apply_request(
                 stamp=overrides.tick(now_ms),
                 since_ms=now_ms,
             )
-            for hold in overrides.states(now_ms)
+            for hold in overrides.active(now_ms)
             if isinstance(hold, Hold) and hold.parsed_target.service
             if hold.parsed_target.region == request.target
         ]

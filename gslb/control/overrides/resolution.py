@@ -22,7 +22,6 @@ from gslb.health.overrides import (
     OverrideIndex,
     session_share,
     states_in,
-    weights_in,
 )
 from gslb.health.precedence import combine
 from gslb.health.regions.quorum import best_state_first
@@ -81,7 +80,7 @@ def resolve(facts: Facts, status: Status) -> Status:
     if facts.claims:
         status = replace(status, claims=apply_to_claims(facts.overrides, plan, facts.claims))
     evidence = dict.fromkeys(regions, WeightEvidence()) | dict(facts.evidence)
-    weights = weight_factors(weights_in(facts.overrides), plan)
+    weights = weight_factors(facts.overrides, plan)
     return with_traffic_weights(status, plan, evidence, weights)
 
 

@@ -130,7 +130,7 @@ class RolloutApi(Component):
         nodes = {*others, self._context.node}
         silent = {node for node, member in members.items() if not member.has_left} - nodes
         sites = {NodeId.parse(node).name for node in (*nodes, *silent)}
-        overrides = self._overrides.states(self._context.now_ms())
+        overrides = self._overrides.active(self._context.now_ms())
         return RolloutOverview(
             node=self._context.node,
             cluster=self._context.config.cluster,

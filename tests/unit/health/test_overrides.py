@@ -19,11 +19,12 @@ from gslb.health.overrides import (
     SafetyRule,
     action_of,
     describe_override,
-    latest_match,
     parse_target,
     session_share,
     sessions_end_in_s,
+    states_in,
     violated_rule,
+    weights_in,
 )
 from tests.support.control.overrides import set_override
 
@@ -35,6 +36,10 @@ def with_override(target="eu", action="drain", now=NOW, node="a", **options):
     overrides = Overrides(node)
     set_override(overrides, target, action, reason="x", author="me", now_ms=now, **options)
     return overrides
+
+
+def states(overrides, now_ms):
+    return OverrideIndex(states_in(overrides.active(now_ms)))
 
 
 # Targets
@@ -77,22 +82,18 @@ def test_a_host_name_stands_for_its_service_but_a_pattern_does_not(host, service
     ],
 )
 def test_a_pattern_matches_only_if_each_part_does(pattern, name, is_match):
-    assert bool(OverrideIndex(with_override(pattern).states(NOW)).latest(name)) is is_match
+    assert bool(states(with_override(pattern), NOW).latest(name)) is is_match
 
 
 def test_a_star_is_not_a_slash():
     overrides = with_override("eu*")
-    assert overrides.of_region("eu-west", NOW)
-    assert OverrideIndex(overrides.states(NOW)).of_server("eu-west", "web", "a") is None
-    assert OverrideIndex(overrides.states(NOW)).latest("www@eu-west") is None
-    assert OverrideIndex(with_override("*/web/*").states(NOW)).of_server("eu", "web", "a")
-    assert OverrideIndex(with_override("eu/web/[::1]:80").states(NOW)).of_server(
-        "eu", "web", "[::1]:80"
-    )
-    assert (
-        OverrideIndex(with_override("eu/web/a.c").states(NOW)).of_server("eu", "web", "abc") is None
-    )
-    assert OverrideIndex(with_override("www.*@*").states(NOW)).latest("www.example.com@eu")
+    assert states(overrides, NOW).latest("eu-west")
+    assert states(overrides, NOW).of_server("eu-west", "web", "a") is None
+    assert states(overrides, NOW).latest("www@eu-west") is None
+    assert states(with_override("*/web/*"), NOW).of_server("eu", "web", "a")
+    assert states(with_override("eu/web/[::1]:80"), NOW).of_server("eu", "web", "[::1]:80")
+    assert states(with_override("eu/web/a.c"), NOW).of_server("eu", "web", "abc") is None
+    assert states(with_override("www.*@*"), NOW).latest("www.example.com@eu")
 
 
 # Patterns that would take for ever
@@ -104,8 +105,8 @@ MANY_STARS = "*a" * 20 + "*b"
 @pytest.mark.timeout(60)
 def test_the_most_wildcards_that_are_taken_are_matched_without_going_back():
     overrides = with_override("*a" * (WILDCARDS_MAX - 1) + "*b")
-    assert overrides.of_region("a" * 250, NOW) is None
-    assert overrides.of_region("a" * 250 + "b", NOW)
+    assert states(overrides, NOW).latest("a" * 250) is None
+    assert states(overrides, NOW).latest("a" * 250 + "b")
 
 
 @pytest.mark.parametrize(
@@ -123,8 +124,8 @@ def test_too_many_wildcards_of_another_node_are_refused_and_the_rest_is_taken():
     (row,) = with_override("eu").rows()
     overrides = Overrides("b")
     assert overrides.merge([{**row, "target": MANY_STARS}, row], NOW)
-    assert overrides.of_region("a" * 60, NOW) is None
-    assert overrides.of_region("eu", NOW)
+    assert states(overrides, NOW).latest("a" * 60) is None
+    assert states(overrides, NOW).latest("eu")
     assert overrides.refused == 1
 
 
@@ -132,24 +133,24 @@ def test_server_override_takes_precedence_over_pool_override():
     overrides = with_override("eu/web")
     # said later, though its clock says earlier
     set_override(overrides, "eu/web/a", "up", now_ms=NOW - 50)
-    assert OverrideIndex(overrides.states(NOW)).of_server("eu", "web", "a").kind == "up"
-    assert OverrideIndex(overrides.states(NOW)).of_server("eu", "web", "b").kind == "drain"
+    assert states(overrides, NOW).of_server("eu", "web", "a").kind == "up"
+    assert states(overrides, NOW).of_server("eu", "web", "b").kind == "drain"
 
 
 def test_the_newest_of_several_that_match_counts():
     overrides = with_override("eu-*")
     set_override(overrides, "eu-west", "up", now_ms=NOW)
-    assert overrides.of_region("eu-west", NOW).kind == "up"
+    assert states(overrides, NOW).latest("eu-west").kind == "up"
     set_override(overrides, "*", "down", now_ms=NOW)
-    assert overrides.of_region("eu-west", NOW).kind == "down"
+    assert states(overrides, NOW).latest("eu-west").kind == "down"
     set_override(overrides, "*", "auto", now_ms=NOW)
-    assert overrides.of_region("eu-west", NOW).kind == "up"
+    assert states(overrides, NOW).latest("eu-west").kind == "up"
 
 
 def test_override_ends_exactly_at_its_expiry():
     overrides = with_override(expires_ms=NOW + 1000)
-    assert overrides.of_region("eu", NOW + 999)
-    assert overrides.of_region("eu", NOW + 1000) is None
+    assert states(overrides, NOW + 999).latest("eu")
+    assert states(overrides, NOW + 1000).latest("eu") is None
 
 
 def test_a_drain_says_how_long_resolvers_may_still_send_clients():
@@ -205,7 +206,7 @@ def test_an_override_set_after_another_was_received_wins_despite_clock_skew(firs
     assert second_node.merge(first_node.rows(), NOW)
     set_override(second_node, "eu", "auto", now_ms=NOW + second)
     assert first_node.merge(second_node.rows(), NOW)
-    assert first_node.of_region("eu", NOW) is None
+    assert states(first_node, NOW).latest("eu") is None
 
 
 @pytest.mark.parametrize("ahead_ms", [3_600_000, -3_600_000, -NOW + 60_000])
@@ -214,12 +215,12 @@ def test_each_node_counts_the_time_that_is_left_on_its_own_clock(ahead_ms):
     second = Overrides("b")
     their_now = NOW + ahead_ms
     second.merge(first.rows(), their_now, NOW)
-    assert second.of_region("eu", their_now + 599_999)
-    assert second.of_region("eu", their_now + 600_000) is None
-    assert sessions_end_in_s(second.of_region("eu", their_now), their_now) == 300
+    assert states(second, their_now + 599_999).latest("eu")
+    assert states(second, their_now + 600_000).latest("eu") is None
+    assert sessions_end_in_s(states(second, their_now).latest("eu"), their_now) == 300
     three = Overrides("c")
     three.merge(second.rows(), NOW, their_now)  # as the first one has it
-    assert three.of_region("eu", NOW) == first.of_region("eu", NOW)
+    assert states(three, NOW).latest("eu") == states(first, NOW).latest("eu")
 
 
 def test_after_a_restart_the_first_other_node_says_how_much_time_is_left():
@@ -227,9 +228,9 @@ def test_after_a_restart_the_first_other_node_says_how_much_time_is_left():
     first = with_override(expires_ms=NOW + 600_000)
     second = Overrides("b")
     second.restore(first.rows(), NOW + 60_000, NOW + 3_600_000)
-    assert second.of_region("eu", NOW + 60_000) is None
+    assert states(second, NOW + 60_000).latest("eu") is None
     assert second.merge(first.rows(), NOW + 60_000, NOW + 60_000)
-    assert second.of_region("eu", NOW + 599_999)
+    assert states(second, NOW + 599_999).latest("eu")
     assert not second.merge(first.rows(), NOW + 60_000, NOW + 3_600_000)  # only the first one
 
 
@@ -238,7 +239,7 @@ def test_merging_known_overrides_reports_no_change():
     second = Overrides("b")
     assert second.merge(first.rows(), NOW)
     assert not second.merge(first.rows(), NOW)
-    assert second.of_region("eu", NOW).author == "me"
+    assert states(second, NOW).latest("eu").author == "me"
 
 
 def test_a_cleared_override_is_not_restored_by_a_node_that_missed_the_clearing():
@@ -247,7 +248,7 @@ def test_a_cleared_override_is_not_restored_by_a_node_that_missed_the_clearing()
     second.merge(first.rows(), NOW)
     set_override(first, "eu", "auto", now_ms=NOW)
     first.merge(second.rows(), NOW)
-    assert first.of_region("eu", NOW) is None
+    assert states(first, NOW).latest("eu") is None
 
 
 @pytest.mark.parametrize(
@@ -313,7 +314,7 @@ def test_the_overrides_of_one_region_do_not_displace_those_of_another():
     overrides = with_override("us")
     assert overrides.merge(many("eu/web/web-{}", "drain", OVERRIDES_MAX), NOW)
     assert len(overrides.active(NOW)) == OVERRIDES_MAX
-    assert overrides.of_region("us", NOW)
+    assert states(overrides, NOW).latest("us")
 
 
 # Rules
@@ -355,15 +356,15 @@ def test_a_weight_holds_beside_a_state_and_each_is_taken_back_by_itself():
     details = {"reason": "", "author": "ada"}
     set_override(overrides, "eu", "drain", now_ms=1, **details)
     set_override(overrides, "eu", "weight:25", now_ms=2, **details)
-    assert [override.factor for override in overrides.weights(3)] == [0.25]
-    assert overrides.of_region("eu", 3).kind == "drain"
+    assert [override.factor for override in weights_in(overrides.active(3))] == [0.25]
+    assert states(overrides, 3).latest("eu").kind == "drain"
     set_override(overrides, "eu", "weight:auto", now_ms=4, **details)
-    assert overrides.weights(5) == []
-    assert overrides.of_region("eu", 5).kind == "drain"
+    assert weights_in(overrides.active(5)) == []
+    assert states(overrides, 5).latest("eu").kind == "drain"
     set_override(overrides, "eu", "weight:50", now_ms=6, **details)
     set_override(overrides, "eu", "auto", now_ms=7, **details)
-    assert overrides.of_region("eu", 8) is None
-    assert [override.factor for override in overrides.weights(8)] == [0.5]
+    assert states(overrides, 8).latest("eu") is None
+    assert [override.factor for override in weights_in(overrides.active(8))] == [0.5]
 
 
 def test_weights_are_propagated_and_the_newest_counts():
@@ -373,7 +374,7 @@ def test_weights_are_propagated_and_the_newest_counts():
     assert second.merge(first.rows(), 2)
     set_override(second, "eu/web/*", "weight:0", author="bob", now_ms=1)
     assert first.merge(second.rows(), 3)
-    assert latest_match(first.weights(4), "eu/web/web-1").factor == 0.0
+    assert OverrideIndex(weights_in(first.active(4))).latest("eu/web/web-1").factor == 0.0
 
 
 @pytest.mark.parametrize("percent", [None, -1, 1001, "50", True, math.nan])
@@ -392,7 +393,7 @@ def test_sessions_leave_in_the_last_quarter_and_all_nodes_know_when():
     (row,) = with_override(sessions_until_ms=NOW + 80_000).rows()
     other = Overrides("b")
     other.merge([row], NOW)
-    drain = other.of_region("eu", NOW)
+    drain = states(other, NOW).latest("eu")
     shares = {
         left_s: session_share(drain, NOW + 1000 * (80 - left_s))
         for left_s in (80, 21, 20, 10, 1, 0, -1)
@@ -405,7 +406,7 @@ def test_sessions_leave_in_time_after_an_override_of_a_clock_that_is_years_ahead
     overrides = Overrides("a")
     overrides.merge(with_override("us", now=NOW + 10**11, node="b").rows(), NOW)
     set_override(overrides, "eu", "drain", now_ms=NOW, sessions_until_ms=NOW + 1000)
-    drain = overrides.of_region("eu", NOW)
+    drain = states(overrides, NOW).latest("eu")
     assert [session_share(drain, NOW + ms) for ms in (0, 749, 999, 1000, 10**6)] == [
         1.0,
         1.0,
@@ -417,7 +418,7 @@ def test_sessions_leave_in_time_after_an_override_of_a_clock_that_is_years_ahead
 
 def test_without_a_time_sessions_stay_until_they_end_but_force_down_sends_them_away():
     drain, down = (
-        with_override(action=action).of_region("eu", NOW) for action in ("drain", "down")
+        states(with_override(action=action), NOW).latest("eu") for action in ("drain", "down")
     )
     assert (session_share(drain, NOW + 10**9), sessions_end_in_s(drain, NOW)) == (1.0, None)
     assert (session_share(down, NOW), sessions_end_in_s(down, NOW)) == (0.0, 0.0)
@@ -427,7 +428,7 @@ def test_a_row_with_an_invalid_time_for_sessions_is_refused():
     (row,) = with_override().rows()
     other = Overrides("b")
     other.merge([row, {**row, "target": "us", "sessions_until_ms": "soon"}], NOW)
-    assert session_share(other.of_region("eu", NOW), NOW) == 1.0
+    assert session_share(states(other, NOW).latest("eu"), NOW) == 1.0
     assert other.refused == 1
 
 
@@ -435,10 +436,8 @@ def test_a_failback_of_a_wildcard_is_not_one_of_the_names_below_it():
     overrides = Overrides("a")
     for action, others in (("hold", False), ("delayed_failback", False), ("drain", True)):
         set_override(overrides, "*.apps.test@eu", action, author="failback", now_ms=NOW)
-        assert OverrideIndex(overrides.states(NOW)).latest("*.apps.test@eu") is not None
-        assert (
-            OverrideIndex(overrides.states(NOW)).latest("shop.apps.test@eu") is not None
-        ) is others
+        assert states(overrides, NOW).latest("*.apps.test@eu") is not None
+        assert (states(overrides, NOW).latest("shop.apps.test@eu") is not None) is others
 
 
 @pytest.mark.parametrize(
@@ -458,7 +457,7 @@ def test_the_overrides_of_one_region_leave_room_for_the_wait_of_another():
     for number in range(OVERRIDES_MAX):
         set_override(overrides, f"us/web/s{number}", "drain", author="ada", now_ms=1)
     set_override(overrides, "eu", "hold", now_ms=2)
-    assert isinstance(overrides.of_region("eu", 2), Hold)
+    assert isinstance(states(overrides, 2).latest("eu"), Hold)
     assert len(overrides.active(2)) == OVERRIDES_MAX
 
 

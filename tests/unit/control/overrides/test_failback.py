@@ -20,7 +20,7 @@ def drains(recovered, action=None):
     overrides = Overrides("edge-1")
     if action is not None:
         set_override(overrides, "eu", action)
-    return dict(failback_drains(recovered, plan, overrides, now_ms=1000))
+    return dict(failback_drains(recovered, plan, overrides.active(1000), now_ms=1000))
 
 
 def test_a_region_and_its_services_each_wait_by_their_own_setting():
@@ -42,4 +42,4 @@ def test_the_delay_of_a_region_spares_its_services_with_a_manual_failback():
     regions = REGIONS | {"eu": replace(REGIONS["eu"], failback_s=60.0)}
     services = {"www": WWW, "shop": replace(WWW, name="shop", failback_s=math.inf)}
     plan = replace(PLAN, regions=regions, services=services)
-    assert dict(failback_drains("eu", plan, Overrides("edge-1"), now_ms=0)) == {"www@eu": 60_000}
+    assert dict(failback_drains("eu", plan, [], now_ms=0)) == {"www@eu": 60_000}

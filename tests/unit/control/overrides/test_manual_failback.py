@@ -46,7 +46,7 @@ def drains(*targets, action="hold"):
     overrides = Overrides("edge-1")
     for target in targets:
         set_override(overrides, target, action)
-    return overrides.states(1)
+    return overrides.active(1)
 
 
 # When a region begins to wait
