@@ -429,7 +429,7 @@ def describe_override(override: Override, now_ms: int, ttls: Mapping[str, float]
     age_s = max(0, now_ms - override.since_ms) / 1000
     dns_ends_in_s = sessions_s = None
     if isinstance(override, StateOverride) and requested_state(override) is not State.UP:
-        if matching := [ttl_s for name, ttl_s in ttls.items() if latest_match([override], name)]:
+        if matching := [ttl_s for name, ttl_s in ttls.items() if matches(override.target, name)]:
             dns_ends_in_s = round(max(0.0, max(matching) - age_s), 1)
         if requested_state(override) is State.DRAINING:
             sessions_s = sessions_end_in_s(override, now_ms)
@@ -545,21 +545,11 @@ def weights_in(overrides: Iterable[Override]) -> list[Weight]:
     return [override for override in overrides if isinstance(override, Weight)]
 
 
-def latest_match(active: Iterable[_Kind], name: str) -> _Kind | None:
-    """Return the last override that matches a region, a pool, a server or `service@region`.
+class OverrideIndex(Generic[_Kind]):
+    """Finds the overrides of thousands of names, without comparing each with every override.
 
     An operator's `*.apps.example.com@eu-west` is a pattern. If gslb has set the override, the same
     target means only the service with exactly this name.
-    """
-    latest = None
-    for one in active:
-        if one.target == name or (not is_automatic(one) and matches(one.target, name)):
-            latest = one
-    return latest
-
-
-class OverrideIndex(Generic[_Kind]):
-    """Finds the overrides of thousands of names, without comparing each with every override.
 
     Args:
         active: The overrides, oldest first.
@@ -568,18 +558,19 @@ class OverrideIndex(Generic[_Kind]):
     def __init__(self, active: Iterable[_Kind]) -> None:
         self._active = list(active)
         self._positions = {override.target: index for index, override in enumerate(self._active)}
-        self._pattern_positions = [
-            index for target, index in self._positions.items() if "*" in target or "?" in target
-        ]
+        self._patterns = {
+            target: index
+            for target, index in self._positions.items()
+            if ("*" in target or "?" in target) and not is_automatic(self._active[index])
+        }
 
     def latest(self, name: str) -> _Kind | None:
-        """Return the same as `latest_match`."""
-        positions = self._pattern_positions
-        if name in self._positions:
-            positions = [*positions, self._positions[name]]
-        if not positions:
-            return None
-        return latest_match((self._active[index] for index in sorted(positions)), name)
+        """Return the last override that matches a region, a pool, a server or `service@region`."""
+        latest = self._positions.get(name, -1)
+        for pattern, index in self._patterns.items():
+            if index > latest and matches(pattern, name):
+                latest = index
+        return self._active[latest] if latest >= 0 else None
 
     def of_service(self, service: str | None, region: str) -> _Kind | None:
         """Return the last override of a service in a region, or else of the region."""
