@@ -198,18 +198,27 @@ class _Entry:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Drain(_Entry):
+class TakeOut(_Entry):
+    """An operator takes the target out of service, and so takes over its holds.
+
+    Attributes:
+        hold_stamp: If it has replaced a Hold, the stamp of that. It must not expire then.
+    """
+
+    hold_stamp: EntryStamp | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Drain(TakeOut):
     """The target gets new clients only if nothing else can serve them.
 
     Attributes:
         sessions_until_ms: When the last session leaves a draining region; 0 for never.
-        hold_stamp: If it has replaced a Hold, the stamp of that.
         forwards_sessions: For the last step of a drill: see DrillStep.
     """
 
     kind: Literal["drain"] = "drain"
     sessions_until_ms: UnixMilliseconds = 0
-    hold_stamp: EntryStamp | None = None
     forwards_sessions: _Flag = False
 
 
@@ -221,11 +230,10 @@ class ForceUp(_Entry):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ForceDown(_Entry):
-    """The target loses its clients and its sessions. `hold_stamp` is like that of a Drain."""
+class ForceDown(TakeOut):
+    """The target loses its clients and its sessions."""
 
     kind: Literal["down"] = "down"
-    hold_stamp: EntryStamp | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -44,7 +44,7 @@ from gslb.control.overrides.problems import (
 )
 from gslb.control.overrides.resolution import Facts, common_to_users, resolve
 from gslb.control.plans.component import Plans
-from gslb.health.overrides import Hold, states_in
+from gslb.health.overrides import Hold
 from gslb.health.regions.region_reports import FRESH_S, VIEW
 from gslb.health.regions.region_view import RegionHealth
 from gslb.health.services.service_view import ServiceHealth
@@ -409,9 +409,7 @@ class FailbackMonitor(Component):
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self._context.role == "edge":
             active = self._overrides.active()
-            yield from new_holds(
-                [one for one in states_in(active) if one.target not in self._unproven]
-            )
+            yield from new_holds([one for one in active if one.target not in self._unproven])
             staying = {key: row for key, row in self._lost_pools.items() if key not in self._lost}
             yield from partly_served(staying, self._serving.by_service, self._services)
             yield from failback_pending(active, snapshot.status, self._context.now_ms())

@@ -26,10 +26,10 @@ from typing import NamedTuple
 from gslb.control.overrides.failover_delay import FailureTimer
 from gslb.health.overrides import (
     Drain,
-    ForceDown,
     Override,
     OverrideIndex,
     StateOverride,
+    TakeOut,
     Weight,
     states_in,
     stops_clients,
@@ -115,7 +115,7 @@ def held_regions(
             # A standby with the weight 0 is still the last resort.
             if isinstance(override, Weight) and region.name not in usual_regions(service, held=()):
                 continue
-            taken_over = override.hold_stamp if isinstance(override, Drain | ForceDown) else None
+            taken_over = override.hold_stamp if isinstance(override, TakeOut) else None
             stamps[region.name] = taken_over or override.stamp
         if stamps:
             held[service.name] = tuple(sorted(stamps, key=stamps.__getitem__))

@@ -14,6 +14,7 @@ from gslb.health.overrides import (
     Hold,
     Override,
     StateOverride,
+    TakeOut,
     Weight,
     is_automatic,
     requested_state,
@@ -94,11 +95,9 @@ def forced_up(failing: Iterable[tuple[Override, str, str]]) -> Iterator[Problem]
         yield Problem("override_stale", Subject.of_target(target), headline, (error,))
 
 
-def new_holds(active: Sequence[StateOverride]) -> Iterator[Problem]:
+def new_holds(active: Sequence[Override]) -> Iterator[Problem]:
     """Page once for each region with holds, until an operator removes or takes over the drain."""
-    drained = {
-        one.target for one in active if not is_automatic(one) and not isinstance(one, ForceUp)
-    }
+    drained = {one.target for one in active if isinstance(one, TakeOut)}
     by_region: dict[str, list[str]] = {}
     for hold in active:
         if isinstance(hold, Hold) and hold.parsed_target.region not in drained:

@@ -20,6 +20,7 @@ from gslb.health.overrides import (
     Override,
     Overrides,
     Removal,
+    TakeOut,
     Weight,
 )
 
@@ -120,7 +121,7 @@ def _replaced_hold(request: OverrideRequest, current: Override | None) -> Stamp 
     stamp = None
     if isinstance(current, Hold):
         stamp = current.stamp
-    elif isinstance(current, Drain | ForceDown):
+    elif isinstance(current, TakeOut):
         stamp = current.hold_stamp
     if stamp and request.duration and not request.lease:  # `leased` refuses a lease
         message = f"{request.target} is held for manual failback, so this override must not expire"

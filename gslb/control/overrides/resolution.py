@@ -15,11 +15,10 @@ from dataclasses import dataclass, field, replace
 from gslb.control.overrides.effects import apply_to_claims, weight_factors
 from gslb.control.overrides.manual_failback import held_regions, pairs_without_sessions
 from gslb.health.overrides import (
-    Drain,
-    ForceDown,
     Hold,
     Override,
     OverrideIndex,
+    TakeOut,
     session_share,
     states_in,
 )
@@ -114,7 +113,7 @@ def _resolve_services(
             continue
         health = facts.services.get(key) or facts.regions.get(region, _UNKNOWN)
         override = own.get(key) or by_region[region]
-        if isinstance(override, Hold) and isinstance(by_region[region], Drain | ForceDown):
+        if isinstance(override, Hold) and isinstance(by_region[region], TakeOut):
             override = by_region[region]  # an operator has taken over, so its failure is expected
         status = combine(health, override, facts.now_ms, is_patient=key in facts.kept)
         if key in moved:
