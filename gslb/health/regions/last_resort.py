@@ -53,12 +53,10 @@ def last_resort(
     for service, key, regions in _failover_groups(services, fences or {}):
         if any(_is_usable(status.of(service.name, name), expired=expired) for name in regions):
             continue
-        names = [
-            name for name in regions if _forced(status.of(service.name, name)) is not State.DOWN
-        ]
+        forced = {name: one.forced for name in regions if (one := status.of(service.name, name))}
+        names = [name for name in regions if forced[name] is not State.DOWN]
         answering = _answering_regions(names, health, now)
-        in_service = (name for name in answering if not _forced(status.of(service.name, name)))
-        answering = tuple(in_service) or answering
+        answering = tuple(name for name in answering if not forced[name]) or answering
         if service.when_all_down is WhenAllDown.PRIMARY:
             answering = answering[:1]
         elif service.when_all_down is WhenAllDown.LAST_GOOD:
@@ -83,10 +81,6 @@ def _is_usable(region: RegionStatus | None, *, expired: bool) -> bool:
     return region is None or (
         region.state is not State.DOWN and (bool(region.forced) or not expired)
     )
-
-
-def _forced(region: RegionStatus | None) -> State | None:
-    return None if region is None else region.forced
 
 
 def _answering_regions(names: Collection[str], health: RegionHealth, now: float) -> tuple[str, ...]:
