@@ -15,8 +15,8 @@ example:
     12:20   remove the second one   draining    draining
     13:00   the drain expires       by health   by health
 
-Each kind is a class of its own. To add one, add it to `Override`, and to `StateOverride` if it sets a
-state. mypy then names each `match` that must handle it.
+Each kind is a class of its own. To add one, add it to `StateOverride` if it sets a state, and else to
+`Override`. mypy then names each `match` that must handle it. CONTRIBUTING.md has the other steps.
 
 A *safety rule* refuses an override that would leave too few regions, unless the operator *breaks
 glass* with `--break-glass`.
@@ -343,7 +343,7 @@ _Kind = TypeVar("_Kind", bound=Override)
 
 
 def action_of(override: Override) -> str:
-    """Return the word that the API, the commands and the history use. It is only for display."""
+    """Return the word that the API, the commands and the history use. Several kinds share one."""
     match override:
         case Drain() | Hold() | DelayedFailback():
             return "drain"

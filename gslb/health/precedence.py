@@ -6,8 +6,9 @@ These three facts have different owners, and none of them overwrites another:
 - The *override* is the newest one for the service in this region, or else for the region.
 - *Patience* keeps the clients of a failing service for its `failover_delay`.
 
-`combine` looks them up in PRECEDENCE, and nothing else decides between them. Steering then prefers
-the regions that are up, then those that drain, and then the last resort (regions/last_resort.py).
+`combine` looks them up in PRECEDENCE. Steering then prefers the regions that are up, then those that
+drain, and then the last resort (regions/last_resort.py). The table doesn't decide for servers, or for
+a single claimed name (`with_claim` in steering/claims.py). These use only the `requested_state`.
 """
 
 from __future__ import annotations

@@ -348,7 +348,7 @@ class FailbackMonitor(Component):
         return self._plans.series.total(self._context.scoreboard.counters, *_CLIENT_COUNTERS)
 
     def _settle_own_holds(self, status: Status, now: float) -> None:
-        """Share or withdraw the drains that only this edge has, as soon as it can tell."""
+        """Share or withdraw the holds that only this edge has, as soon as it can tell."""
         holds = self._unconfirmed_holds()
         self._unproven = {key: loss for key, loss in self._unproven.items() if key in holds}
         for hold in holds.values():

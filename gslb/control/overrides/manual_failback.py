@@ -1,11 +1,11 @@
 """The rules of `failback: manual`: once a region's clients were sent elsewhere, it gets none.
 
 A region is **held** while it has a manual failback for a service, and an override moves its clients:
-a drain, `force down` or a weight of 0. `Status.held` lists these regions, and no client gets one of
-them while there is a choice (see `without_held` in steering/restrictions.py). That includes clients
-with a session: see `pairs_without_sessions`.
+a Hold, a drain, `force down` or a weight of 0. `Status.held` lists these regions, and no client gets
+one of them while there is a choice (see `without_held` in steering/restrictions.py). That includes
+clients with a session: see `pairs_without_sessions`.
 
-An edge sets such a drain in the same evaluation in which it moves the clients, and not when the
+An edge sets a Hold in the same evaluation in which it moves the clients, and not when the
 region recovers. By then, the edge may have restarted, or another one may have noticed first.
 
 Until the failure has lasted for the service's `failover_delay`, nothing moves: see failover_delay.py.
@@ -449,7 +449,7 @@ def is_confirmed(since_ms: int, witnesses: Collection[Witness], *, is_over: bool
     """Return whether a loss that an edge has seen counts for all nodes; None if it is too early.
 
     An edge that hears nobody can't tell whether the other sites have lost power, or whether it is
-    cut off itself. So it keeps its drain to itself until it knows. It was cut off alone if all other
+    cut off itself. So it keeps its hold to itself until it knows. It was cut off alone if all other
     nodes ran without noticing anything, and another edge kept the clients where they were.
 
     Args:

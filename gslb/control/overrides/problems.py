@@ -33,7 +33,7 @@ def forgotten_overrides(
 ) -> Iterator[Problem]:
     """Report each target with overrides that have no expiry and are older than a day.
 
-    The drains of `failback` are reported at once, by the function `failback_pending`.
+    Holds are reported at once, by the function `failback_pending`.
 
     Args:
         active: The active overrides.
@@ -96,7 +96,7 @@ def forced_up(failing: Iterable[tuple[Override, str, str]]) -> Iterator[Problem]
 
 
 def new_holds(active: Sequence[Override]) -> Iterator[Problem]:
-    """Page once for each region with holds, until an operator removes or takes over the drain."""
+    """Page once for each region with holds, until an operator removes or takes over the hold."""
     drained = {one.target for one in active if isinstance(one, TakeOut)}
     by_region: dict[str, list[str]] = {}
     for hold in active:
@@ -135,7 +135,7 @@ def partly_served(
 
 
 def failback_pending(active: Iterable[Override], status: Status, now_ms: int) -> Iterator[Problem]:
-    """Report what has recovered, and stays drained until an operator ends the drain."""
+    """Report what has recovered, and stays drained until an operator ends its hold."""
     for override in active:
         health = status.of(override.parsed_target.service, override.parsed_target.region)
         is_settled = isinstance(override, Hold) and now_ms - override.since_ms >= HOLD_SETTLED_MS

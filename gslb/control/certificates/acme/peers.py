@@ -157,7 +157,7 @@ def drain_services(
         names: The names that get certificates.
         missing: The result of `missing_in_regions`.
         regions: The health of each region.
-        statuses: `Status.services` by health. The result replaces it.
+        statuses: The health of services, as in `Facts.services`. The result replaces it.
     """
     result = dict(statuses)
     for service in services if missing else ():
