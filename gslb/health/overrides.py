@@ -29,6 +29,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from functools import cache
 from typing import Annotated, Generic, Literal, TypeVar, assert_never
 
 from annotated_types import Ge, Le, MaxLen
@@ -38,7 +39,7 @@ from gslb.common.lww_map import LwwMap, Stamp
 from gslb.common.patterns import wildcard_matcher
 from gslb.common.report_fields import EntryStamp, ReportType, UnixMilliseconds
 from gslb.common.text import quoted
-from gslb.model import OverrideTarget, State, service_key
+from gslb.model import OverrideTarget, Service, State, service_key
 from gslb.model.drills import DrillStep
 from gslb.model.keys import NullIs, doc
 from gslb.model.regions import REGIONS_MAX
@@ -579,6 +580,20 @@ class OverrideIndex(Generic[_Kind]):
             if index > latest and matches(pattern, name):
                 latest = index
         return self._active[latest] if latest >= 0 else None
+
+    def of_pairs(self, services: Iterable[Service]) -> dict[str, _Kind]:
+        """Return the last override of each `service@region` of these services that has one of its own."""
+        targets = [one for override in self._active if (one := override.parsed_target).service]
+        patterns = {target.region for target in targets}
+        is_named = cache(lambda region: any(matches(pattern, region) for pattern in patterns))
+        # Most overrides name one region, so most pairs are ruled out before their key is built.
+        keys = (
+            service_key(service.name, region.name)
+            for service in (services if targets else ())
+            for region in service.regions
+            if is_named(region.name)
+        )
+        return {key: override for key in keys if (override := self.latest(key))}
 
     def of_service(self, service: str | None, region: str) -> _Kind | None:
         """Return the last override of a service in a region, or else of the region."""

@@ -12,7 +12,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import NamedTuple
 
-from gslb.control.overrides.manual_failback import is_held_by_drain
 from gslb.control.overrides.models import LostLogins
 from gslb.control.plans.comparison.answers import (
     WORK_MAX,
@@ -93,7 +92,7 @@ def drain_cost(
                 if region in remaining_regions and service_key(service.name, region) in drained:
                     covered.add(region)
                     new_regions = [plan.regions[name] for name in new_names]
-                    must_move = move_sessions or is_held_by_drain(service, region)
+                    must_move = move_sessions or region in drained_status.held.get(service.name, ())
                     reason = _logout_reason(
                         plan.regions[region], new_regions, rules, move_sessions=must_move
                     )

@@ -10,16 +10,16 @@ from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import DrainCostQuery
 from gslb.config.schema.config import Config
 from gslb.control.overrides.drain_cost import SessionRule, drain_cost
-from gslb.control.overrides.manual_failback import is_held_by_drain
 from gslb.control.overrides.models import DrainCost
 from gslb.control.overrides.what_if import WhatIf
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import locator_of
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import Drain, matches, parse_target
-from gslb.model import OverrideTarget, Plan, State, Status, service_key
-from gslb.model.steering import ClaimReadiness, Claims, RegionClaim
+from gslb.model import OverrideTarget, Plan, RegionStatus, State, Status, service_key
+from gslb.model.steering import Claims, RegionClaim
 from gslb.runtime.component import Component
+from gslb.steering.claims import with_claim
 
 
 class DrainCosts(Component):
@@ -72,7 +72,7 @@ class DrainCosts(Component):
                 rules,
                 move_sessions=move_sessions,
             )
-            moved = () if move_sessions else _held_services(plan, drained)
+            moved = () if move_sessions else _held_services(plan, after, drained)
             return DrainCost(lost_logins, _stranded_names(plan, status, target), moved)
 
         async with self._lock:
@@ -80,10 +80,12 @@ class DrainCosts(Component):
             return await asyncio.to_thread(find) if drained else DrainCost(())
 
 
-def _held_services(plan: Plan, drained: frozenset[str]) -> list[str]:
-    pairs = ((plan.services[one.service], one.region) for one in map(OverrideTarget.parse, drained))
+def _held_services(plan: Plan, after: Status, drained: frozenset[str]) -> list[str]:
     return sorted(
-        {one.name for one, region in pairs if not one.home and is_held_by_drain(one, region)}
+        name
+        for name, regions in after.held.items()
+        if not plan.services[name].home
+        and any(service_key(name, one) in drained for one in regions)
     )
 
 
@@ -92,10 +94,9 @@ def _stranded_names(plan: Plan, status: Status, target: OverrideTarget) -> list[
     pattern = str(target)
 
     def state_of(service: str, claim: RegionClaim) -> State:
-        if claim.readiness is ClaimReadiness.NONE:
-            return State.DOWN
-        region = status.of(service, claim.region)
-        return claim.forced or (region.state if region else State.UNKNOWN)
+        return with_claim(
+            claim, status.of(service, claim.region) or RegionStatus(State.UNKNOWN)
+        ).state
 
     def is_drained(name: str, service: str, region: str) -> bool:
         keys = region, service_key(service, region), service_key(name, region)

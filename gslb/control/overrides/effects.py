@@ -48,20 +48,10 @@ def overrides_by_server(active: Collection[Override], region: str, plan: Plan) -
 
 def weight_factors(active: Iterable[Override], plan: Plan) -> dict[str, Factor]:
     """Return the weights that overrides set, by region and by `service@region`."""
-    weights = [override for override in weights_in(active) if not override.parsed_target.pool]
-    if not weights:
-        return {}
-    index = OverrideIndex(weights)
-    pairs = (
-        service_key(service.name, region.name)
-        for service in plan.services.values()
-        for region in service.regions
-    )
-    return {
-        key: Factor(override.factor, override.text)
-        for key in (*plan.regions, *pairs)
-        if (override := index.latest(key)) is not None
-    }
+    index = OverrideIndex(weights_in(active))
+    weights = {name: weight for name in plan.regions if (weight := index.latest(name))}
+    weights |= index.of_pairs(plan.services.values())
+    return {key: Factor(weight.factor, weight.text) for key, weight in weights.items()}
 
 
 def apply_to_claims(

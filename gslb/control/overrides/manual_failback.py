@@ -69,11 +69,6 @@ def has_manual_failback(service: Service) -> bool:
     return service.is_active_passive and not follows_leader(service.chain)
 
 
-def is_held_by_drain(service: Service, region: str) -> bool:
-    """Whether a drain of this region would hold it for the service."""
-    return has_manual_failback(service) and service.has_manual_failback_in(region)
-
-
 def is_lost(status: RegionStatus | None) -> bool:
     """Whether a region can't take clients for a reason of its own, and not by an override."""
     return status is not None and not status.forced and status.state in {State.DOWN, State.DRAINING}

@@ -96,15 +96,9 @@ def _resolve_services(
     facts: Facts, regions: Mapping[str, RegionStatus], moved: Collection[str]
 ) -> Iterator[tuple[str, RegionStatus]]:
     """Yield each `service@region` whose status differs from that of its region."""
-    states = states_in(facts.overrides)
-    of_regions = OverrideIndex(one for one in states if not one.parsed_target.service)
-    by_region = {name: of_regions.latest(name) for name in facts.plan.regions}
-    own = {}
-    if of_services := [one for one in states if one.parsed_target.service]:
-        index = OverrideIndex(of_services)
-        services = (service for service in facts.plan.services.values() if not service.users)
-        keys = (service_key(one.name, region.name) for one in services for region in one.regions)
-        own = {key: override for key in keys if (override := index.latest(key))}
+    index = OverrideIndex(states_in(facts.overrides))
+    by_region = {name: index.latest(name) for name in facts.plan.regions}
+    own = index.of_pairs(service for service in facts.plan.services.values() if not service.users)
 
     for key in sorted({*facts.services, *own, *facts.kept, *moved}):
         service, _, region = key.rpartition("@")
