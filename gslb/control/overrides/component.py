@@ -40,6 +40,7 @@ from gslb.health.overrides import (
     ActiveOverride,
     DelayedFailback,
     Drain,
+    DrillForward,
     ForceUp,
     Hold,
     Override,
@@ -167,7 +168,8 @@ class OverrideControl(Component):
         """Tell the history of the end of a lease, which wasn't known at its start."""
         now_ms = self._context.now_ms()
         for key, one in self.overrides.entries.items():
-            if one.lease_id and not isinstance(one, Removal) and not one.is_active(now_ms):
+            is_lease = one.lease_id and isinstance(one, StateOverride | DrillForward)
+            if is_lease and not one.is_active(now_ms):
                 # It keeps its stamp, so a renewal that this node has missed still wins.
                 self.overrides.entries[key] = Removal(
                     target=one.target, author=one.author, stamp=one.stamp, lease_id=one.lease_id

@@ -366,3 +366,13 @@ def test_overrides_are_passed_on_at_once_but_old_removals_of_other_regions_only_
     assert announced == [301]
     assert len(region.reported()) == 21
     assert region.reported()[-1]["reason"] == "é" * 300
+
+
+def test_a_leased_weight_from_another_node_stays_under_its_own_key(new_node):
+    """The API refuses one. Under another key, it couldn't be dropped from a full map."""
+    node, other = Node(new_node), Node(new_node, "us-east/a")
+    set_override(other.overrides.overrides, "us-east", "weight:50", expires_ms=2, lease_id="a" * 16)
+    node.receive_from(other)
+    node.overrides._record_expired_leases()
+    [(key, entry)] = node.overrides.overrides.entries.items()
+    assert entry.key == key
