@@ -55,11 +55,8 @@ class DrainCosts(Component):
                 f"unknown target {str(target)!r}: it matches no region or service", 404, "target"
             )
 
-        drains = [
-            Drain(target=pair, stamp=(0, 0, ""))
-            for pair in (drained if target.service else [str(target)])
-        ]
-        after = self._what_if.status(replace(facts, overrides=[*facts.overrides, *drains]))
+        overrides = [*facts.overrides, *_drains(target, drained)]
+        after = self._what_if.status(replace(facts, overrides=overrides, claims={}))
 
         def find() -> DrainCost:
             lost_logins = drain_cost(
@@ -78,6 +75,12 @@ class DrainCosts(Component):
         async with self._lock:
             # The drain of a server costs nothing, because the server keeps its sessions.
             return await asyncio.to_thread(find) if drained else DrainCost(())
+
+
+def _drains(target: OverrideTarget, drained: frozenset[str]) -> list[Drain]:
+    """Return the drain of `target`, and those of the services whose claimed names it matches."""
+    of_claims = [pair for pair in drained if target.service and not matches(str(target), pair)]
+    return [Drain(target=one, stamp=(0, 0, "")) for one in (str(target), *of_claims)]
 
 
 def _held_services(plan: Plan, after: Status, drained: frozenset[str]) -> list[str]:
