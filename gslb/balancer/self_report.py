@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from gslb.balancer.availability import eligible, of_pool, out_of_use, without
 from gslb.health.regions.region_reports import (
+    HAS_SERVERS,
     HEALTHY,
     POOLS,
     TCP_POOLS_DOWN,
@@ -29,11 +30,11 @@ def self_report(
 
     `state` is one of:
 
+    - "draining" if the node drains. If it would otherwise be "no_servers", `has_servers` is false.
     - "no_servers" if none of the routes that take all requests for their hosts has a usable server.
       If there is no such route, all pools count. Without region failover, one of them without a
       usable server is enough, because nobody would serve its clients. If no route has a pool, the
       TCP pools count instead, and the state is "no_servers" if none of them has a usable server.
-    - "draining" otherwise, if the node drains. So a drain doesn't hide the loss of the servers.
     - "up" otherwise.
 
     Pools with a `role` and their routes don't count. All regions use the same primary, so clients
@@ -52,7 +53,7 @@ def self_report(
     usable = usable_counts(balancer, status)
     report: dict[str, object] = {
         "region": balancer.region,
-        "state": "draining" if draining else reported_state(balancer, status),
+        **reported_state(balancer, status, is_stopping=draining),
         "servers": {"up": sum(usable.values()), "total": sum(len(pool.servers) for pool in pools)},
         HEALTHY.name: status.healthy,
     }
@@ -70,15 +71,20 @@ def _tcp_pools_down(balancer: Balancer, status: Status) -> list[str]:
     return sorted(pool.name for pool in pools if not _usable_servers(pool, status, {}))
 
 
-def reported_state(balancer: Balancer, status: Status) -> str:
-    """Return the `state` of the self-report."""
-    if not has_servers(balancer, status):
-        return "no_servers"
-    return "draining" if status.draining else "up"
+def reported_state(
+    balancer: Balancer, status: Status, *, is_stopping: bool = False
+) -> dict[str, object]:
+    """Return `state` and `has_servers` of the self-report."""
+    can_serve = has_servers(balancer, status)
+    if status.draining or is_stopping:
+        return (
+            {"state": "draining"} if can_serve else {"state": "draining", HAS_SERVERS.name: False}
+        )
+    return {"state": "up" if can_serve else "no_servers"}
 
 
 def has_servers(balancer: Balancer, status: Status) -> bool:
-    """Whether the state in the self-report isn't "no_servers"."""
+    """Whether the state in the self-report would be "up" if the node didn't drain."""
     return _can_serve(balancer, usable_counts(balancer, status))
 
 

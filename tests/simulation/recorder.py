@@ -284,6 +284,7 @@ class Recorder:
         hold_connection(cluster, "virginia-web-2", "virginia-a", CACHE_PORT)
         self._run("drain", "virginia --break-glass")
         cluster.api("/server-wait", id="0" * 16, target="dublin/web", until="idle")
+        cluster.output("override", "force", "down", "virginia/web", "--for", "2s")
         cluster.wait(3)
         self._run("undrain", "virginia")
         self._run("override weight", "mumbai 50% --for 1d --reason test")

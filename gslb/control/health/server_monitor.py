@@ -55,7 +55,7 @@ from gslb.health.primaries import (
 from gslb.health.probing.prober import uses_tcp
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import SendProbe
-from gslb.health.regions.region_reports import HEALTHY, REGION, REGION_STATE
+from gslb.health.regions.region_reports import HEALTHY, REGION
 from gslb.health.server_verdict import (
     LONG_CHECK_S,
     CheckVerdict,
@@ -724,7 +724,7 @@ class ServerMonitor(Component):
         status = self._publisher.status
         return {
             REGION.name: self._balancer.region,
-            REGION_STATE.name: reported_state(self._balancer, status),
+            **reported_state(self._balancer, status),
             HEALTHY.name: status.healthy,
         }
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Collection
 from dataclasses import replace
 
 from gslb.control.dns.claims.component import ClaimSync
@@ -12,7 +13,7 @@ from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.failback_monitor import FailbackMonitor
 from gslb.control.overrides.resolution import Facts, resolve
 from gslb.control.plans.component import Plans
-from gslb.model import OverrideTarget, RegionStatus, State, Status
+from gslb.model import OverrideTarget, RegionStatus, Service, State, Status
 from gslb.runtime.publisher import Publisher
 
 
@@ -47,7 +48,8 @@ class WhatIf:
     def facts(self) -> Facts:
         """Return the current facts for all regions. A region node takes its own to be up."""
         plan = self._plans.plan
-        regions = dict.fromkeys(plan.regions, RegionStatus(State.UNKNOWN))
+        unknown = RegionStatus(State.UNKNOWN)
+        regions = {name: self.observed.regions.get(name, unknown) for name in plan.regions}
         if plan.balancer is not None:
             here = plan.balancer.region
             has_fault = self._publisher.status.draining and here not in self._overrides.draining()
@@ -55,7 +57,7 @@ class WhatIf:
         return replace(
             self.observed,
             plan=plan,
-            regions=regions | dict(self.observed.regions),
+            regions=regions,
             overrides=self._overrides.active(),
             claims=self._claims.names,
         )
@@ -68,15 +70,11 @@ class WhatIf:
     def status(self, facts: Facts) -> Status:
         """Return the Status that these facts lead to."""
         status = resolve(facts, self._publisher.status)
-        # The clients that wait in a lost region would soon leave for one that is up.
         served_last = {
             service: names
             for service, names in self._failback.last_resort().items()
             if service in facts.plan.services
-            if not any(
-                (one := status.of(service, name)) and one.state is State.UP
-                for name in facts.plan.services[service].region_names
-            )
+            and _stays(facts.plan.services[service], names, status)
         }
         last_resort = self._regions.find_last_resort(status, time.monotonic()) | served_last
         return replace(status, last_resort=last_resort, leaders=self._leaders.assume(status))
@@ -98,3 +96,10 @@ class WhatIf:
             for key, names in status.last_resort.items()
         }
         return replace(status, last_resort=last_resort)
+
+
+def _stays(service: Service, lost: Collection[str], status: Status) -> bool:
+    """Whether the clients that wait in `lost` regions would stay: none is held, and no other is up."""
+    held = status.held.get(service.name, ())
+    others = (status.of(service.name, name) for name in service.region_names.difference(held))
+    return set(lost).isdisjoint(held) and not any(one and one.state is State.UP for one in others)

@@ -465,7 +465,8 @@ def _summary(
 
 def _why_not(region: ExplainedRegion) -> str:
     if region.state is not State.UP:
-        return f"is {region.state.value}"
+        is_planned = region.forced and region.state is State.DOWN
+        return "is taken out by an override" if is_planned else f"is {region.state.value}"
     note = next((note for note in region.notes if not note.kept), None)
     if note is None or note.stage in {"share", "overflow"}:
         return "has a reduced traffic weight"

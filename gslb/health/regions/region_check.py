@@ -9,7 +9,7 @@ from typing import ClassVar
 from gslb.common.text import quoted
 from gslb.health.check import ProbeReply, Result
 from gslb.health.checks.http import HttpCheck
-from gslb.health.regions.region_reports import HEALTHY, POOLS, WITHDRAWN, for_probes
+from gslb.health.regions.region_reports import HAS_SERVERS, HEALTHY, POOLS, WITHDRAWN, for_probes
 from gslb.health.regions.region_view import parse_self_report
 
 
@@ -56,4 +56,6 @@ class RegionCheck(HttpCheck):
         }
         if self_report.is_withdrawn:
             excerpt[WITHDRAWN.name] = True
+        if not self_report.has_servers:
+            excerpt[HAS_SERVERS.name] = False
         return replace(result, excerpt=json.dumps(excerpt).encode())

@@ -66,6 +66,11 @@ REGION_STATE: ReportField[SelfReportState | None] = declare_field(
 )
 # The healthy fraction of the sender's servers: `Status.healthy`.
 HEALTHY: ReportField[float] = declare_field("healthy", Fraction, default=1.0, from_any_region=True)
+# False if a node that drains has no servers. It is a field of its own, because it may count only
+# where the drain is known to be planned: otherwise maintenance and installations would page.
+HAS_SERVERS: ReportField[bool] = declare_field(
+    "has_servers", Annotated[bool, Strict()], default=True, from_any_region=True
+)
 # `Status.is_withdrawn`. Only the response to a probe has it, where it speaks for that address.
 WITHDRAWN = ReportField[bool]("withdrawn", Annotated[bool, Strict()], default=False)
 # The TCP pools without a usable server. Only the response to a probe has it: see TcpPoolCheck.

@@ -51,6 +51,7 @@ from gslb.health.regions.quorum import (
 from gslb.health.regions.region_reports import (
     FAILURES,
     FRESH_S,
+    HAS_SERVERS,
     HEALTHY,
     LAST_REPORT_S,
     POOLS,
@@ -80,7 +81,6 @@ ISOLATION_MIN_S = 4.5
 RISE_AFTER_ISOLATION = 5
 # The longest time between two probes, as a multiple of their interval.
 ROUND = 1.1
-_NOT_SERVING = frozenset({SelfReportState.DRAINING, SelfReportState.NO_SERVERS})
 _BEST_REPORT_FIRST = tuple(SelfReportState).index  # a sort key
 
 
@@ -141,6 +141,13 @@ class SelfReport:
     pools: tuple[PoolReport, ...] = ()
     requests_per_s: float | None = None
     is_withdrawn: bool = False
+    has_servers: bool = True  # see HAS_SERVERS
+
+    @property
+    def state_without_drain(self) -> SelfReportState:
+        if self.state is not SelfReportState.DRAINING:
+            return self.state
+        return SelfReportState.UP if self.has_servers else SelfReportState.NO_SERVERS
 
 
 @dataclass(slots=True)
@@ -168,7 +175,7 @@ class RegionHealth:
         evaluated: The state of each region before the mass failure guard was applied.
         sees_nothing: Whether all probes fail without a response, and no other vantage sees a region
             up. The node's other checks then say nothing about their targets.
-        isolated: Like `sees_nothing`, but false if all regions report that they don't serve.
+        isolated: Like `sees_nothing`, but false if all regions report that they drain.
         split: For each region that some vantages see up and others down, what each of them sees.
         blocked: The regions that only their own host sees up.
         unconfirmed: Those of them that stay up because no other region is confirmed from outside.
@@ -311,7 +318,12 @@ class RegionHealth:
                 is_current = peer.heard_at - peer.current_at(POOLS) <= FRESH_S
                 pools = peer.get(POOLS) if is_current else ()
                 report = SelfReport(
-                    state, peer.heard_at, peer.get(HEALTHY), pools, self.rate_of(peer)
+                    state,
+                    peer.heard_at,
+                    peer.get(HEALTHY),
+                    pools,
+                    self.rate_of(peer),
+                    has_servers=peer.get(HAS_SERVERS),
                 )
                 reports[peer.region][peer.node] = report
         return reports
@@ -362,7 +374,7 @@ class RegionHealth:
         return self._best_state(name, self._self_reports(self._fresh_peers(now))[name], now)
 
     def _best_state(
-        self, name: str, reports: Mapping[str, SelfReport], now: float
+        self, name: str, reports: Mapping[str, SelfReport], now: float, *, is_drained: bool = False
     ) -> SelfReportState | None:
         """Return the best state in a region's fresh self-reports: one node is enough to serve.
 
@@ -375,7 +387,7 @@ class RegionHealth:
         fresh_s = LAST_REPORT_S if is_down else FRESH_S
 
         states = [
-            report.state
+            report.state_without_drain if is_drained else report.state
             for source, report in reports.items()
             if now - report.at <= fresh_s and not (is_down and source == OWN_PROBE)
         ]
@@ -386,9 +398,9 @@ class RegionHealth:
 
         Args:
             now: The time on the monotonic clock.
-            drained: The regions whose nodes drain because an override tells them to. Their
-                self-report "draining" only repeats that, and means that they have servers. They
-                don't count as a place for clients, in `uptimes` and as the reason to leave another.
+            drained: The regions whose nodes drain because an override tells them to. That isn't
+                their health, so only `has_servers` counts in their self-reports. They don't count
+                as a place for clients, in `uptimes` and as the reason to leave another region.
         """
         reports = self._self_reports(self._fresh_peers(now))
         of_nodes = {name: self._of_serving_nodes(one, now) for name, one in reports.items()}
@@ -405,10 +417,9 @@ class RegionHealth:
         reported = {name: self._best_state(name, reports[name], now) for name in self.names}
         # The regions of a new cluster drain, and fail their probes because they have no
         # certificates yet. That doesn't mean that this node is isolated.
-        all_drain = all(reported[name] in _NOT_SERVING for name in self.observations)
-        for name in drained:
-            if reported.get(name) is SelfReportState.DRAINING:
-                reported[name] = SelfReportState.UP
+        all_drain = all(reported[name] is SelfReportState.DRAINING for name in self.observations)
+        for name in reported.keys() & drained:
+            reported[name] = self._best_state(name, reports[name], now, is_drained=True)
 
         # The end of an isolation may reset this observer's trackers, so collect the views again.
         vantages = self._views_by_vantage(now)
@@ -483,7 +494,7 @@ class RegionHealth:
             return state, "no servers left"
         if observation is None:
             return state, "no other node reaches it"
-        return observation.tracker.state if self.isolated else state, observation.reason
+        return observation.tracker.state if self.stale else state, observation.reason
 
     def _of_serving_nodes(self, reports: Mapping[str, SelfReport], now: float) -> list[SelfReport]:
         """Return the fresh reports of a region's serving nodes, or else that of the last probe."""
@@ -768,6 +779,13 @@ def parse_self_report(body: bytes, now: float = 0.0) -> SelfReport | None:
         document = json.loads(body)
         state = SelfReportState(document["state"])
         healthy, pools = HEALTHY.read(document), POOLS.read(document)
-        return SelfReport(state, now, healthy, pools, is_withdrawn=WITHDRAWN.read(document))
+        return SelfReport(
+            state,
+            now,
+            healthy,
+            pools,
+            is_withdrawn=WITHDRAWN.read(document),
+            has_servers=HAS_SERVERS.read(document),
+        )
     except (ValueError, KeyError, TypeError, RecursionError):
         return None

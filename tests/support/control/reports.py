@@ -87,6 +87,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "region": region,
         "state": "up",
         "healthy": 1.0,
+        "has_servers": False,
         "pools": [[service, "web", 0.3, 0.9, 1.0, "errors", 0.3, True, True]],
         "served_per_s": 45.0,
         "primary_views": {

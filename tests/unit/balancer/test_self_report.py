@@ -71,12 +71,13 @@ def test_with_region_failover_the_loss_of_one_service_is_not_the_loss_of_the_reg
     assert json.loads(self_report(balancer, Status(servers=both)))["state"] == "no_servers"
 
 
-def test_a_drain_does_not_hide_missing_servers_but_a_stop_does_and_a_weight_of_0_is_no_server():
+def test_draining_comes_first_and_a_weight_of_0_is_no_server():
     web_down = Status(servers={"web/web-1": State.DOWN})
     assert report_of([WEB], [pool("web", 1)], web_down, draining=True)["state"] == "draining"
     assert report_of([WEB], [pool("web", 1)], Status(draining=True))["state"] == "draining"
     drained = replace(web_down, draining=True)
-    assert report_of([WEB], [pool("web", 1)], drained)["state"] == "no_servers"
+    report = report_of([WEB], [pool("web", 1)], drained)
+    assert (report["state"], report["has_servers"]) == ("draining", False)
     assert report_of([WEB], [pool("web", 0)], Status())["state"] == "no_servers"
     assert healthy_capacity(Balancer("eu", (WEB,), {"web": pool("web")}), Status()) == 0.0
 

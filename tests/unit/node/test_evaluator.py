@@ -45,6 +45,7 @@ class Edge:
         for component in (components.regions.names, components.regions, components.failback):
             component.configure(components.plans.plan)
         self.reports = dict.fromkeys(REGIONS, "up")
+        self.drained_elsewhere = set()
         self._evaluator.update_status(force=True)
         self.run(3)
 
@@ -62,8 +63,10 @@ class Edge:
         for _ in range(seconds):
             self._now += 1
             for name, state in self.reports.items():
-                is_drained = state == "up" and name in self.components.overrides.draining()
-                body = state and json.dumps({"state": "draining" if is_drained else state}).encode()
+                report = {"state": state}
+                if name in {*self.components.overrides.draining(), *self.drained_elsewhere}:
+                    report = {"state": "draining", "has_servers": state == "up"}
+                body = state and json.dumps(report).encode()
                 self.components.regions.health.record_probe(name, bool(body), "", body, self._now)
             self._evaluator.update_status()
 
@@ -128,6 +131,15 @@ async def test_explain_without_a_region_equals_its_loss(new_edge, earlier):
         edge.reports["eu-west"] = None
         edge.run(SETTLED_S)
         assert {name: edge.answers(name) for name in predicted} == predicted
+
+
+async def test_a_region_that_drains_for_a_reason_of_its_own_may_lack_servers(new_edge):
+    """It may wait for its first certificates, or have a drain that this edge can't learn of."""
+    with new_edge() as edge:
+        edge.drained_elsewhere.add("eu-west")
+        edge.reports["eu-west"] = "no_servers"
+        edge.run(10)
+        assert edge.status.regions["eu-west"].state is State.DRAINING
 
 
 async def test_a_preview_changes_nothing(new_edge):

@@ -8,14 +8,14 @@ from typing import NamedTuple
 from gslb.common.report_fields import DECLARED_FIELDS, ReportField
 from gslb.common.tasks import Contained
 from gslb.control.cluster.members import STOPPED_BY
-from gslb.health.regions.region_reports import HEALTHY, REGION, REGION_STATE, VIEW
+from gslb.health.regions.region_reports import HAS_SERVERS, HEALTHY, REGION, REGION_STATE, VIEW
 from gslb.store.encoding import Heartbeat, ValueKey, encode_heartbeat, encode_value, value_id
 from gslb.store.replay import ReplayGuard
 from gslb.store.signatures import Signer
 
 # The values that travel in the heartbeat, because failover depends on them.
 INLINE: Mapping[str, ReportField[object]] = {
-    key.name: key for key in (VIEW, REGION, REGION_STATE, HEALTHY, STOPPED_BY)
+    key.name: key for key in (VIEW, REGION, REGION_STATE, HEALTHY, HAS_SERVERS, STOPPED_BY)
 }
 # A distant server returns a heartbeat only if it is this far ahead of the reader (inbox.py). An
 # urgent one advances the sequence number by as much, so that every server returns it.
