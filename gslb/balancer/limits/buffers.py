@@ -78,6 +78,10 @@ class DiskQuota:
             return BuiltinLimit.BUFFER_DISK
         return None
 
+    def holds_most(self, client: bytes) -> bool:
+        """Whether a client's files are larger than those of all others together."""
+        return 2 * self._held_bytes[client] > self.used_bytes
+
     def free_bytes_min(self, client: bytes) -> int:
         """Return the free space that the disk must have for a client's file to grow.
 

@@ -149,16 +149,24 @@ class ResourceGuard:
 
         A client could otherwise use up its share, and then occupy all workers of the server by
         reading slowly. Without `max_connections`, only the checks show that workers are scarce.
+
+        On a full disk, everybody's share is used up, even that of a client without a file. So each
+        client keeps its oldest download, unless it has filled the disk itself.
         """
-        for candidate in waiting:
+        # The clients that may keep no further download.
+        exhausted = {one.client for one in waiting if self.disk.holds_most(one.client)}
+        for candidate in sorted(waiting, key=lambda one: one.work.request.number):
             request = candidate.work.request
             pool, server, backlog = request.pool, request.server, request.writer.backlog
             if pool is None or server is None or server.id not in pool.timing_out:
                 continue
             needs_worker = pool.state.pool.stream_slots != "none"
-            if needs_worker and backlog is not None and backlog.is_at_share:
+            if not needs_worker or backlog is None or not backlog.is_at_share:
+                continue
+            if candidate.client in exhausted:
                 limit = BuiltinLimit.BLOCKING_DOWNLOADS
                 self._evict(candidate.work, limit, pool=pool.name, server=server.id)
+            exhausted.add(candidate.client)
 
     def _overflow_largest(self, connections: list[ClientSide]) -> None:
         """Stream the largest upload of a client that lacks disk space, unless it streams one already.

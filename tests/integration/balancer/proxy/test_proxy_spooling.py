@@ -337,6 +337,28 @@ async def test_a_client_without_disk_space_does_not_keep_a_server_from_its_check
 
 
 @pytest.mark.rule(14)
+async def test_a_client_keeps_one_download_if_others_have_filled_the_disk(start, backend, connect):
+    running, _ = await stuck_download(start, backend, connect, Buffers(disk_bytes=MIB))
+    proxy = running.proxy
+
+    def stuck_count() -> int:
+        backlogs = (connection.writer.backlog for connection in proxy.connections)
+        return sum(backlog is not None and backlog.is_at_share for backlog in backlogs)
+
+    await until(lambda: stuck_count() == 1)
+    oldest, _ = await connect(running, GET, "127.0.0.2")
+    await until(lambda: stuck_count() == 2)
+    await connect(running, GET, "127.0.0.2")
+    await until(lambda: stuck_count() == 3)
+
+    proxy.swap(World(running.plan, Status(timing_out={"web/web-1": True})))
+    proxy.guard.sweep(proxy.connections, proxy.runtime.now + 2 * resources.CHECK_INTERVAL_S)
+    proxy.swap(World(running.plan, Status()))
+    await until(lambda: proxy.active <= 1)
+    assert is_intact((await one_response(oldest))[2])
+
+
+@pytest.mark.rule(14)
 @pytest.mark.parametrize(
     ("timing_out", "buffers", "options"),
     [
