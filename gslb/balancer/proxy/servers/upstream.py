@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import math
 import re
+import socket
 import ssl
 from collections import OrderedDict, deque
 from collections.abc import Callable, Generator, Mapping, Sequence
@@ -34,6 +35,7 @@ from gslb.common.tasks import Contained, Recovering
 from gslb.errors import HttpError
 from gslb.health.load_report import FIELD
 from gslb.http.chunked import ChunkedBody
+from gslb.http.listeners.client_socket import RESET_ON_CLOSE
 from gslb.http.own_responses import is_own_error, restored_error
 from gslb.http.proxy_protocol import ConnectionAddresses
 from gslb.http.region_hop import MISDIRECTED
@@ -47,7 +49,12 @@ from gslb.http.response_head import (
     parse_response,
 )
 from gslb.http.scheduler import LARGE_READ_BYTES, get_scheduler
-from gslb.http.socket_reader import LONG_READ_BYTES, SocketReader
+from gslb.http.socket_reader import (
+    LONG_READ_BYTES,
+    SocketReader,
+    set_socket_option,
+    unacknowledged_bytes,
+)
 from gslb.model import Connections, ServerTls
 from gslb.model.balancing import IDLE_MAX
 from gslb.model.server_address import network_host
@@ -374,7 +381,7 @@ class ServerConnections:
     def close_idle(self) -> None:
         """Close the idle connections that any client may use."""
         for upstream in tuple(self.idle):
-            upstream.abort()
+            upstream.close_early()
 
     def retire(self) -> None:
         """Close idle connections now, and busy ones after their response.
@@ -451,11 +458,12 @@ class ServerConnections:
         # Check all of them, because their timeouts may differ.
         for upstream in tuple(self.idle):
             is_due = upstream.idle_until < now or (upstream.fresh and self.may_be_synchronous)
-            if self.closes_surplus and now - upstream.idle_since > SURPLUS_IDLE_S:
-                is_due |= upstream not in self.idle[-1:]
+            is_surplus = self.closes_surplus and now - upstream.idle_since > SURPLUS_IDLE_S
             # A request may have taken it since the sweep began.
             if is_due and upstream in self.idle:
                 upstream.abort()
+            elif is_surplus and upstream in self.idle and upstream is not self.idle[-1]:
+                upstream.close_early()
             yield
         yield
         return self.open
@@ -642,6 +650,17 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.request = None
         self._write_batch.flush(self.transport)
         self.transport.abort()
+
+    def close_early(self) -> None:
+        """Close an idle connection that may soon be replaced, with a reset.
+
+        After a FIN, its port would stay in TIME_WAIT for a minute, so bursts that need 500 new
+        connections a second would use up all ports.
+        """
+        # A server may answer before it has read the body, whose rest a reset would discard.
+        if not self.connections.http2 and not unacknowledged_bytes(self.transport):
+            set_socket_option(self.transport, socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
+        self.abort()
 
     def half_close(self, protocol: asyncio.Protocol) -> None:
         """Like `abort`, but close only our side, and leave the other one to `protocol`."""

@@ -201,6 +201,24 @@ async def test_an_unused_connection_is_kept_if_it_blocks_no_worker(start, backen
     assert len(connections.idle) == kept
 
 
+@pytest.mark.parametrize("timing_out", [{}, {"web/web-1": True}], ids=["surplus", "timing out"])
+async def test_a_connection_that_is_closed_early_leaves_no_port_in_time_wait(
+    start, backend, timing_out
+):
+    server = await backend()
+    running = await start(plan_of(pool_with([server])))
+    sweep_at(running.proxy, running.proxy.runtime.now)
+    await fill_idle(running, server, 2)
+    oldest = running.proxy.pools["web"].connections["web-1"].idle[0]
+    address = oldest.transport.get_extra_info("sockname")
+    [peer] = [one for one in server.writers if one.get_extra_info("peername") == address]
+
+    running.proxy.swap(World(running.plan, Status(timing_out=timing_out)))
+    sweep_at(running.proxy, running.proxy.runtime.now + 2 * SWEEP_INTERVAL_S)
+    with pytest.raises(ConnectionResetError):
+        await peer.wait_closed()
+
+
 async def test_the_surplus_connections_to_a_region_are_kept(start, backend):
     """It has room for them, and a new one takes several long round trips."""
     server = await backend()
