@@ -657,7 +657,10 @@ class Upstream(SocketReader, asyncio.Protocol):
         After a FIN, its port would stay in TIME_WAIT for a minute, so bursts that need 500 new
         connections a second would use up all ports.
         """
-        # A server may answer before it has read the body, whose rest a reset would discard.
+        # A server may answer before it has read the body. Closing would discard the part in our
+        # buffer, and a reset also that in the kernel.
+        if self.transport.get_write_buffer_size():
+            return
         if not self.connections.http2 and not unacknowledged_bytes(self.transport):
             set_socket_option(self.transport, socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
         self.abort()

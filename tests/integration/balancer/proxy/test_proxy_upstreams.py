@@ -11,7 +11,7 @@ import pytest
 
 from gslb.balancer.proxy.proxy import SWEEP_INTERVAL_S
 from gslb.common.distance import ROUND_TRIP_MAX_S
-from gslb.model import Connections, Status, World
+from gslb.model import Buffers, Connections, Status, World
 from tests.support.clocks.async_wait import until
 from tests.support.http.http2_server import serving
 from tests.support.proxy.proxy_harness import OK, one_response, plan_of, pool_of, read_head
@@ -217,6 +217,32 @@ async def test_a_connection_that_is_closed_early_leaves_no_port_in_time_wait(
     sweep_at(running.proxy, running.proxy.runtime.now + 2 * SWEEP_INTERVAL_S)
     with pytest.raises(ConnectionResetError):
         await peer.wait_closed()
+
+
+async def test_a_server_that_answers_early_gets_the_rest_of_the_body(start, backend):
+    size_bytes = 1 << 24  # more than the kernel buffers
+    may_read = asyncio.Event()
+
+    async def answers_early(server, reader, writer):
+        await read_head(reader)
+        writer.write(OK)
+        await may_read.wait()
+        try:
+            server.bodies.append(await reader.readexactly(size_bytes))
+        except asyncio.IncompleteReadError as error:
+            server.bodies.append(error.partial)
+
+    server = await backend(answers_early)
+    running = await start(plan_of(pool_with([server]), buffers=Buffers(body_bytes=2 * size_bytes)))
+    sweep_at(running.proxy, running.proxy.runtime.now)
+    head = b"PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % size_bytes
+    assert await status_of(running, head + bytes(size_bytes)) == 200
+
+    running.proxy.swap(World(running.plan, Status(timing_out={"web/web-1": True})))
+    sweep_at(running.proxy, running.proxy.runtime.now + SWEEP_INTERVAL_S)
+    may_read.set()
+    await until(lambda: server.bodies)
+    assert len(server.bodies[0]) == size_bytes
 
 
 async def test_the_surplus_connections_to_a_region_are_kept(start, backend):
