@@ -351,7 +351,7 @@ class Connections:
     idle: Annotated[
         int,
         Ge(0),
-        Le(IDLE_MAX),
+        Le(IDLE_MAX - 1),
         NullIs(IDLE_MAX),
         doc(
             "how many idle connections are kept for `idle_timeout`; default: one, and the others "

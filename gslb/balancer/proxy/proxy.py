@@ -637,14 +637,13 @@ class Proxy:
 
     def _sweep_server_connections(self) -> Sweep:
         """Close expired idle connections, or all idle ones if clients need their descriptors."""
-        for pool in self.pools.values():
-            yield from pool.close_idle_if_timing_out()
-
         open_count = 0
         # A new Plan replaces this dict, and doesn't change it.
         for connections in self._server_connections.values():
             # The sweep may have waited for others, and must still close before the server does.
             open_count += yield from connections.sweep(self.runtime.clock())
+        for pool in self.pools.values():
+            yield from pool.close_idle_if_timing_out()
         if open_count > self.runtime.clients.capacity:
             for connections in self._server_connections.values():
                 connections.close_idle()

@@ -16,7 +16,7 @@ from gslb.balancer.proxy.reports.outcome_reporter import OutcomeRecorder, Outcom
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.servers.request_queue import Parked, QueuedRequest, RequestQueue, Waiter
 from gslb.balancer.proxy.servers.stream_share import StreamShare
-from gslb.balancer.proxy.servers.upstream import ServerConnections
+from gslb.balancer.proxy.servers.upstream import SURPLUS_IDLE_S, ServerConnections
 from gslb.balancer.proxy.service_cells import ServiceCells
 from gslb.balancer.request_key import RequestKey, parse_key
 from gslb.balancer.retry_policy import RetryBudget
@@ -439,15 +439,18 @@ class ProxyPool:
     def close_idle_if_timing_out(self) -> Sweep:
         """Close even the last idle connection to each server whose checks time out.
 
-        Each worker keeps one (see SURPLUS_IDLE_S), and many workers together can fill a small server.
+        Each worker keeps one, and many workers together can fill a small server. It is closed only
+        after SURPLUS_IDLE_S, too: a server that is overloaded must not get more handshakes.
         """
         for server_id in self.timing_out:
             connections = self.connections.get(server_id)
-            if connections is not None and connections.closes_surplus:
-                if connections.idle and not is_repeat("close_idle", self.name, server_id):
-                    text = "server %s/%s: closing its idle connections, because its checks time out"
-                    log.info(text, self.name, server_id)
-                connections.close_idle()
+            if connections is not None and connections.closes_surplus and connections.idle:
+                last = connections.idle[-1]
+                if self.runtime.clock() - last.idle_since > SURPLUS_IDLE_S:
+                    last.close_early()
+                    if not is_repeat("close_idle", self.name, server_id):
+                        text = "server %s/%s: closing its idle connections, because its checks time out"
+                        log.info(text, self.name, server_id)
             yield
 
     # Streams: see streams.py

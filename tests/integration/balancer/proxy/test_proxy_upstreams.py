@@ -239,7 +239,7 @@ async def test_a_server_that_answers_early_gets_the_rest_of_the_body(start, back
     assert await status_of(running, head + bytes(size_bytes)) == 200
 
     running.proxy.swap(World(running.plan, Status(timing_out={"web/web-1": True})))
-    sweep_at(running.proxy, running.proxy.runtime.now + SWEEP_INTERVAL_S)
+    sweep_at(running.proxy, running.proxy.runtime.now + 2 * SWEEP_INTERVAL_S)
     may_read.set()
     await until(lambda: server.bodies)
     assert len(server.bodies[0]) == size_bytes
@@ -266,8 +266,11 @@ async def test_the_last_idle_connection_is_closed_while_checks_time_out(
     sweep_at(running.proxy, running.proxy.runtime.now)
     assert await status_of(running, GET) == 200
     running.proxy.swap(World(running.plan, Status(timing_out={timing_out: True})))
+    idle = running.proxy.pools["web"].connections["web-1"].idle
     sweep_at(running.proxy, running.proxy.runtime.now + SWEEP_INTERVAL_S)
-    assert len(running.proxy.pools["web"].connections["web-1"].idle) == kept
+    assert len(idle) == 1, "a steady load needs no new connections"
+    sweep_at(running.proxy, running.proxy.runtime.now + SWEEP_INTERVAL_S)
+    assert len(idle) == kept
 
 
 async def test_pools_with_the_same_settings_share_connections(start, backend):
