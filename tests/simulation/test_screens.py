@@ -439,7 +439,7 @@ def test_a_drain_that_does_not_help(new_cluster):
 
     cluster.output("drain", "dublin")
     cluster.wait(50)
-    assert error_rate(recent(cluster)) == roughly(0.35)
+    assert error_rate(between(cluster.trace.requests, clock.elapsed_s - 50)) == roughly(0.35)
     assert cluster.trace.notifications == [page]
     assert_one_level_and_start(cluster, page)
 
