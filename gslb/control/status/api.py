@@ -255,11 +255,11 @@ class AdminView(Component):
             put("gslb_worker_up", bool(row.header[READY]), **labels)
             for reason, cell in (("exited", EXITED), ("hung", HUNG)):
                 restarts[role, reason] = restarts.get((role, reason), 0) + row.header[cell]
-            for name, value in usage(row.header[PID]).items():
-                exited_cpu_s = 0.0
-                if name == "gslb_process_cpu_seconds_total":
-                    exited_cpu_s = row.header[CPU_MS] / 1000
-                put(name, value + exited_cpu_s, **labels)
+            # In this order, a process that exits meanwhile isn't counted twice.
+            pid, exited_cpu_s = row.header[PID], row.header[CPU_MS] / 1000
+            for name, value in usage(pid).items():
+                is_cpu = name == "gslb_process_cpu_seconds_total"
+                put(name, value + exited_cpu_s if is_cpu else value, **labels)
         for (role, reason), count in restarts.items():
             put("gslb_worker_restarts_total", count, role=role, reason=reason)
 
