@@ -534,6 +534,7 @@ class ServerMonitor(Component):
         async def check() -> None:
             if (await self.probes.probe_once(target)).ok:
                 pool.long_check_passed_at = time.monotonic()
+            pool.long_check = None  # its name is that of a server, which may be removed
 
         if pool.long_check is None or pool.long_check.done():
             pool.long_check = run_once(f"a long check of {key}", check())
