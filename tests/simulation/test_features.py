@@ -17,6 +17,7 @@ from functools import partial
 import pytest
 from aiohttp import web
 
+from gslb.balancer.primary_wait import RESTART_TIMEOUT_S
 from tests.simulation.applications import Application, Cloud
 from tests.simulation.cluster import RECEIVER, address
 from tests.simulation.config_edits import remove_redis
@@ -268,7 +269,7 @@ def test_checks_take_out_one_server_but_not_all(cluster):
     cluster.wait(2)
     for failing, used in ((ONE, {TWO}), (TWO, {ONE, TWO})):
         cluster.servers[failing].statuses["/ready"] = 500
-        cluster.wait(3)
+        cluster.wait(3 + RESTART_TIMEOUT_S)  # the last server may be restarting
         assert in_use(cluster) == used
 
 

@@ -17,6 +17,7 @@ from gslb.control.health.service_monitor import ServiceMonitor
 from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.overrides.api import OverrideApi
 from gslb.control.overrides.component import OverrideControl
+from gslb.control.overrides.resolution import Facts
 from gslb.control.status.explain import ExplainInput, explain
 from gslb.edge.dns.responder import Responder
 from gslb.edge.frontdoor.redirects import Redirects
@@ -50,7 +51,7 @@ class Edge:
         self.overrides = OverrideApi(
             context,
             plans,
-            self.publisher,
+            lambda: Facts(self.plan, self.regions, overrides=control.active()),
             control,
             None,
             ServingMonitor(members, ServerMonitor(self.publisher)),
