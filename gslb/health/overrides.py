@@ -33,7 +33,7 @@ from functools import cache
 from typing import Annotated, Generic, Literal, TypeVar, assert_never
 
 from annotated_types import Ge, Le, MaxLen
-from pydantic import AfterValidator, Discriminator, Strict, StringConstraints
+from pydantic import AfterValidator, BeforeValidator, Discriminator, Strict, StringConstraints
 
 from gslb.common.lww_map import LwwMap, Stamp
 from gslb.common.patterns import wildcard_matcher
@@ -337,8 +337,17 @@ class Removal(_Entry):
 
 StateOverride = Drain | ForceUp | ForceDown | Hold | DelayedFailback
 Override = StateOverride | Weight | DrillForward | ServicePause | Removal
+
+
+def _has_kind(row: object) -> object:
+    # pydantic would print any other value for its message, however deeply it is nested.
+    if not (isinstance(row, Mapping) and isinstance(row.get("kind"), str)):
+        raise ValueError("it has no `kind`")  # noqa: TRY004 - pydantic needs this type
+    return row
+
+
 # In Redis and on the disk, an override is an object with its fields, of which `kind` selects the class.
-StoredOverride = Annotated[Override, Discriminator("kind")]
+StoredOverride = Annotated[Override, Discriminator("kind"), BeforeValidator(_has_kind)]
 _OVERRIDE = ReportType[Override | None](StoredOverride, default=None)
 _Kind = TypeVar("_Kind", bound=Override)
 
