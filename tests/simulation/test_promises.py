@@ -9,7 +9,6 @@ from tests.simulation.invariant_steering import answers_leave_dead_regions
 from tests.simulation.invariants import check
 from tests.simulation.promises import PROMISES, Outage, Terms
 from tests.simulation.scenario import FATAL, Action, Scenario, Step, generate
-from tests.simulation.test_scenarios import play
 from tests.simulation.topology import Topology
 from tests.simulation.trace import (
     FENCED,
@@ -190,10 +189,3 @@ def test_the_search_often_has_a_drained_and_silent_region_that_clients_must_leav
         return any(answers_leave_dead_regions(scenario, Trace(answers=answers)))
 
     assert sum(has_one(generate(seed)) for seed in range(200)) >= 20
-
-
-@pytest.mark.slow
-def test_a_region_without_servers_is_preferred_to_one_that_is_drained_and_off(new_cluster):
-    trace = play(new_cluster, DRAINED, SWITCHED_OFF, *NO_SERVERS)
-    during = (one for one in trace.answers if DRAINED.at_s + 1 < one.at_s < SWITCHED_OFF.until_s)
-    assert {answer.regions for answer in during} == {(B,)}

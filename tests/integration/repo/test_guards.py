@@ -143,7 +143,7 @@ GUARDS = [
         "gslb/health/precedence.py",
         "{Drain, DelayedFailback}, {DOWN},",
         "(), {DOWN},",
-        "tests/simulation/test_promises.py -k drained_and_off",
+        "tests/simulation/test_scenarios.py -k drained_and_off",
     ),
     Guard(
         6,
