@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from gslb.balancer.primary_wait import RESTART_TIMEOUT_S
 from gslb.health import server_verdict
 from gslb.health.server_verdict import SLOW_GRACE_S
 from tests.simulation import crowds
@@ -121,7 +122,7 @@ def test_a_region_whose_servers_hang_fails_over_as_usual(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("fault", "within_s"), [("kill", 4), ("freeze", 75)])
+@pytest.mark.parametrize(("fault", "within_s"), [("kill", 4 + RESTART_TIMEOUT_S), ("freeze", 75)])
 def test_overloaded_servers_that_fail_go_down(new_cluster, fault, within_s):
     cluster = with_peak(new_cluster, peak_s=20)
     wait_for_shedding(cluster)
