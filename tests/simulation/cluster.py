@@ -54,6 +54,7 @@ from tests.simulation.trace import (
     FENCE_REGION,
     FENCED,
     NEAREST,
+    LoggedEvent,
     ReachedLimit,
     Trace,
 )
@@ -417,6 +418,8 @@ class _TraceHandler(logging.Handler):
         if reason := getattr(record, "reason", ""):
             line += f" ({reason})"
         self._trace.log.append(line)
+        if event := getattr(record, "event", None):
+            self._trace.events.append(LoggedEvent(clock.elapsed_s, host, **event))
         if record.name == "gslb.limits":
             self._trace.limits.append(ReachedLimit(clock.elapsed_s, host, record.limit))
         if record.exc_info:

@@ -39,6 +39,7 @@ class Crowd:
     Attributes:
         home: The region that the clients are near.
         networks: How many /24 networks they are in, at most 200. Each has one client.
+        first_network: The number of the first of them, for a crowd that must not share them.
         resolvers: How many resolvers they share, which send no client subnet. With 0, each
             network has answers of its own.
         has_logins: Whether each client is logged in at home, and logs in again when it is asked to.
@@ -52,6 +53,7 @@ class Crowd:
         repeats: How often a client sends a write anew after it has given up, as `curl --retry` does.
         hangs_up: Whether they close the connection right after a request, as ffmpeg does.
         body: That of their writes.
+        accept: Their `Accept`, if they send one.
         pause_s: From when until when they send nothing.
     """
 
@@ -60,6 +62,7 @@ class Crowd:
     from_s: float = WARM_UP_S
     until_s: float = math.inf
     networks: int = 60
+    first_network: int = 0
     resolvers: int = 0
     keeps_cookies: bool = False
     has_logins: bool = False
@@ -74,6 +77,7 @@ class Crowd:
     repeats: int = 0
     hangs_up: bool = False
     body: str = ""
+    accept: str = ""
     pause_s: tuple[float, float] = (0.0, 0.0)
 
 
@@ -109,11 +113,12 @@ def _process_near(region: str, number: int) -> Process:
 
 async def _arrive(cluster: Cluster, crowd: Crowd) -> None:
     chance = random.Random()  # its own, so that the arrivals don't depend on what gslb does
-    numbers = range(255 - crowd.resolvers, 255) or range(crowd.networks)
+    networks = range(crowd.first_network, crowd.first_network + crowd.networks)
+    numbers = range(255 - crowd.resolvers, 255) or networks
     caches = [_DnsCache(cluster, crowd.service, _process_near(crowd.home, n)) for n in numbers]
     clients = [
         _Client(cluster, crowd, _process_near(crowd.home, number), caches[number % len(caches)])
-        for number in range(crowd.networks)
+        for number in networks
     ]
     visits = []
     at_s = max(crowd.from_s, clock.elapsed_s)
@@ -229,6 +234,8 @@ class _Client:
             lines.append(f"Content-Length: {len(body)}")
         if write:
             lines.append(f"{WRITE_FIELD}: {write}")
+        if self._crowd.accept:
+            lines.append(f"Accept: {self._crowd.accept}")
         if self._cookies:
             lines.append(f"Cookie: {'; '.join(self._cookies.values())}")
         request = "\r\n".join([*lines, "", body]).encode()
@@ -293,7 +300,7 @@ class _Connection(asyncio.Protocol):
         if length := CONTENT_LENGTH.search(head):
             is_complete = len(body) >= int(length[1])
         elif is_complete := body.endswith(LAST_CHUNK):
-            body = "".join(body.split("\r\n")[1::2])
+            body = "".join(body.split("\r\n")[1::2]).strip()
         if end and is_complete and not self._response.done():
             self._response.set_result((head, body))
             if "\r\nconnection: close" in head.lower():

@@ -6,40 +6,36 @@ such as `database:60:manual:static=4`: the fault, its seconds, and the attribute
 
 from __future__ import annotations
 
-import contextlib
+import itertools
 import math
 import random
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass, fields, replace
 from enum import StrEnum
-from functools import partial
-from pathlib import Path
 from typing import NamedTuple, get_type_hints
 
 from gslb.balancer.primary_wait import RESTART_TIMEOUT_S
 from gslb.config.schema.services import FAILOVER_DELAY_S
 from gslb.health.regions.probe_options import ACCEPTED_TIMEOUT_S
-from tests.simulation.cluster import Cluster
-from tests.simulation.config_edits import use_node_keys
-from tests.simulation.crowds import PATIENCE_S, Crowd, locate_crowds, start_crowds
+from tests.simulation.crowds import PATIENCE_S
 from tests.simulation.distances import travel_s
-from tests.simulation.helpers import share_cookie_key
 from tests.simulation.invariants import Violation, check, no_exceptions
-from tests.simulation.load import record_command
-from tests.simulation.load_scenarios import FAILOVER_MAX_S, PAGE_MAX_S, WORKERS_PER_REGION
-from tests.simulation.network import network
-from tests.simulation.processes import clock
-from tests.simulation.programs import HTTP_PORT, POLL_PATH, POLL_S, STATIC_PATH, Website
+from tests.simulation.load_scenarios import FAILOVER_MAX_S, PAGE_MAX_S
+from tests.simulation.programs import COST_S, POLL_S
 from tests.simulation.promises import PROMISES, Outage, Period, Terms
 from tests.simulation.scenario import LOSSES, ROUND_TRIPS_S, WARM_UP_S
 from tests.simulation.topology import Topology
-from tests.simulation.trace import NEAREST, Trace
+from tests.simulation.trace import Trace
+from tests.simulation.website import (
+    JITTER,
+    QUICK_S,
+)
 
 PRIMARY, STANDBY = "dublin", "virginia"
 REMOTE_EDGE = "edge-2"  # at the standby's site, so no fault hits it
-REQUESTS_PER_S = 8
-USERS_S = 10.0  # when they begin, so that gslb has seen the application work before it fails
-SLOW_RESPONSE_S = 3.0
+THIRD_SITE = "mumbai"  # of a third region or a third edge
+EARLY_S = 3.0  # when the nodes have just seen their servers up
+OFF_S = 30.0  # for how long a site that is rebooted or replaced is away
 TTL_S = 10.0
 MARGIN_S = 4.0  # the documented times are means, and the first check may be an interval away
 NOTIFICATION_S = 20.0  # from a move to its page: the rule's `for`, and a second edge's turn to send
@@ -51,7 +47,7 @@ FLAP_PAUSE_S = 4.0
 
 
 class Fault(StrEnum):
-    """What happens to the primary region."""
+    """What happens to the primary region, or which nodes start late beside it."""
 
     RESTART = "restart"  # its servers refuse connections
     CLOSE = "close"  # a local proxy accepts their connections, and closes them
@@ -60,12 +56,19 @@ class Fault(StrEnum):
     HANG = "hang"  # they accept connections, but are paused
     DATABASE = "database"  # what needs the database waits for it
     ERRORS = "errors"  # it gets 500
-    LATE_ERRORS = "late-errors"  # it gets 500 after SLOW_RESPONSE_S
-    SLOW = "slow"  # it succeeds after SLOW_RESPONSE_S
+    LATE_ERRORS = "late-errors"  # it gets 500 after `page_s`
+    SLOW = "slow"  # it succeeds after `page_s`
     STALL = "stall"  # pages are streams, and stop after their head
     FREEZE = "freeze"  # its nodes accept connections, but are paused
     CRASH = "crash"  # its nodes refuse connections
     UPLINK = "uplink"  # no packet reaches or leaves its site
+    NONE = "none"  # there is only an `event`
+    # A site starts, and can't reach that of the primary until the fault ends.
+    INSTALL = "install"  # the standby's, for the first time
+    REBOOT = "reboot"  # the standby's, after it has been off
+    REPLACE = "replace"  # the same, but it has lost its state
+    FIREWALL = "firewall"  # as INSTALL, but only the primary's nodes are out of reach
+    NEW_EDGE = "new-edge"  # that of a third edge, for the first time
 
 
 class Check(StrEnum):
@@ -82,6 +85,9 @@ class Event(StrEnum):
     RESTART = "restart"  # of its nodes
     DRAIN = "drain"
     FORCE_DOWN = "force-down"
+    DRAIN_SERVERS = "drain-servers"  # a drain of the region, and then of its pool
+    WEIGHT = "weight"  # a drain, and then the weight 0 for the standby that has taken over
+    ROLLBACK = "rollback"  # the pool of a `canary` gets the weight 0, but stays in the files
 
 
 class Times(NamedTuple):
@@ -118,6 +124,8 @@ HARMLESS_IF_MANUAL_S = FAILOVER_DELAY_S - 5
 DEATHS = Fault.RESTART, Fault.CRASH, Fault.UPLINK
 RESPONDING = Fault.BAD_GATEWAY, Fault.ERRORS, Fault.LATE_ERRORS
 OF_NODES = Fault.FREEZE, Fault.CRASH, Fault.UPLINK
+LATE_STARTS = Fault.INSTALL, Fault.REBOOT, Fault.REPLACE, Fault.FIREWALL, Fault.NEW_EDGE
+RANDOM_EVENTS = Event.RESTART, Event.DRAIN, Event.FORCE_DOWN
 
 
 class Spell(NamedTuple):
@@ -131,6 +139,15 @@ class Disturbance:
     """Everything that determines a run. The attributes are also the options in its name.
 
     Attributes:
+        for_s: How long the fault lasts; `inf` means that it never ends.
+        page_s: How long a page takes during SLOW or LATE_ERRORS.
+        check_s: The same for the health check, if that isn't as long as for a page.
+        file_s: How long a static file takes during a fault of the application.
+        share: That of the pages which wait during the fault. The others are quick.
+        workers: Those of each server during the fault: see Behaviour.
+        hit: How many of the servers the last fault hits, if not all.
+        blip_s: How long before the fault a single check of each server fails.
+        early: Whether the fault begins with the first users, as soon as the nodes have started.
         death: A fault that follows, and never ends.
         pause_s: The time between the two. If it is negative, they overlap.
         flaps: Whether the fault comes FLAPS times, with FLAP_PAUSE_S in between.
@@ -140,20 +157,42 @@ class Disturbance:
         service_check: Whether the service has a check of its own.
         proxy: Whether users connect to the front door of REMOTE_EDGE.
         sticky: Whether the pools have sticky sessions.
+        max_connections: That of each server.
+        concurrency: The limit of the route.
+        canary: Whether the first server is in a pool of its own, which gets half of the requests.
+        control: Whether gslb does nothing, because the pools have no checks and no spillover.
+        usual_s: How long a page takes without the fault.
+        streams: As in a Website, like `flows_s`, `downloads` and `poll_s`.
+        networks: Those of the users.
+        pages: The requests a second for pages.
+        paths: How many different pages there are.
+        writes: The share of them that are POSTs.
         static: The requests a second for static files.
-        polls: Whether a long poll begins every second.
+        polls: Whether the users keep long polls open.
+        events: Whether they keep event streams open.
+        monitor: Whether another network asks for a static file every five seconds.
+        stranger: A path for which another network asks every second, and leaves without a response.
         uploads: Whether a client writes every second, and closes without waiting for the response.
         patience_s: How long users wait for a page.
         repeats: How often they then repeat a write.
         quiet_s: How long before the fault there are no requests.
         own_hosts: Whether the edges and Redis have machines of their own.
         one_redis: Whether only the standby's site has a Redis, which saves CPU time.
+        regions: Their number.
         nodes: Those of each region, like `servers`.
         round_trip_s: As in a Topology, like `loss`.
     """
 
     fault: Fault
     for_s: float
+    page_s: float = 3.0
+    check_s: float | None = None
+    file_s: float = QUICK_S
+    share: float = 1.0
+    workers: int = 0
+    hit: int = 0
+    blip_s: float = 0.0
+    early: bool = False
     death: Fault | None = None
     pause_s: float = 0.0
     flaps: bool = False
@@ -165,14 +204,31 @@ class Disturbance:
     service_check: bool = False
     proxy: bool = False
     sticky: bool = False
+    max_connections: int = 0
+    concurrency: int = 0
+    canary: bool = False
+    control: bool = False
+    usual_s: float = COST_S
+    streams: bool = False
+    flows_s: float = 0.0
+    downloads: bool = False
+    poll_s: float = POLL_S
+    networks: int = 40
+    pages: float = 8.0
+    paths: int = 1
+    writes: float = 0.5
     static: float = 0.0
     polls: bool = False
+    events: bool = False
+    monitor: bool = False
+    stranger: str = ""
     uploads: bool = False
     patience_s: float = PATIENCE_S
     repeats: int = 0
     quiet_s: float = 0.0
     own_hosts: bool = False
     one_redis: bool = False
+    regions: int = 2
     nodes: int = 1
     servers: int = 1
     round_trip_s: float | None = None
@@ -191,7 +247,9 @@ class Disturbance:
     @property
     def topology(self) -> Topology:
         return Topology(
-            edge_count=2,
+            edge_count=3 if self.fault is Fault.NEW_EDGE else 2,
+            edge_sites=(PRIMARY, STANDBY, THIRD_SITE),
+            region_count=self.regions,
             store_count=1 if self.one_redis else 2,
             store_sites=(STANDBY,) if self.one_redis else (),
             nodes_per_region=self.nodes,
@@ -204,19 +262,38 @@ class Disturbance:
     @property
     def fault_s(self) -> float:
         """When the fault begins."""
-        return WARM_UP_S + 5 + self.quiet_s
+        if self.early:
+            return EARLY_S
+        return WARM_UP_S + 5 + self.quiet_s + OFF_S * (self.fault in LATE_STARTS)
+
+    @property
+    def is_served(self) -> bool:
+        """Whether nearly all pages would be answered if gslb did nothing. `control` tests that."""
+        if self.death or self.event:
+            return False
+        if self.fault is not Fault.SLOW:
+            return self.fault in LATE_STARTS
+        work_s = self.pages * self.page_s + self.static * self.file_s  # in each second
+        load = work_s / (self.workers * self.servers) if self.workers else 0.0
+        return (1 + JITTER) * self.page_s + max(0.0, load - 1) * self.for_s < self.patience_s
+
+    @property
+    def is_unchecked(self) -> bool:
+        """Whether there is a fault that the health check doesn't see."""
+        return self.fault in TIMES and self.check not in TIMES[self.fault].seen_by
 
     @property
     def harmless_s(self) -> float:
+        is_too_slow = self.fault is Fault.SLOW and not replace(self, death=None).is_served
+        if self.fault not in TIMES or is_too_slow or self.spillover == "always":
+            return 0.0
         return max(TIMES[self.fault].harmless_s, HARMLESS_IF_MANUAL_S * self.manual)
 
     @property
     def spells(self) -> list[Spell]:
-        starts_s = [self.fault_s + n * (self.for_s + FLAP_PAUSE_S) for n in range(FLAPS)]
-        *spells, last = [
-            Spell(self.fault, from_s, from_s + self.for_s)
-            for from_s in starts_s[: FLAPS if self.flaps else 1]
-        ]
+        periods_s = [self.for_s + FLAP_PAUSE_S] * (FLAPS - 1) * self.flaps
+        starts_s = itertools.accumulate(periods_s, initial=self.fault_s)
+        *spells, last = [Spell(self.fault, from_s, from_s + self.for_s) for from_s in starts_s]
         if not self.death:
             return [*spells, last]
         death = Spell(self.death, last.until_s + self.pause_s, math.inf)
@@ -236,14 +313,15 @@ class Disturbance:
             paged_s = math.inf  # the operator knows
             if self.manual or not self.sticky or self.event is Event.FORCE_DOWN:
                 moved_s = min(moved_s, from_s + self.event_s + self._following_s(fault))
-        if self.death:
-            until_s = max(moved_s + OBSERVED_S, paged_s)
+        if until_s == math.inf:
+            due_s = moved_s + OBSERVED_S, paged_s, from_s + 2 * OBSERVED_S * (not self.death)
+            until_s = max(filter(math.isfinite, due_s))
         frees_reads = self.proxy and fault in OF_NODES
         return Outage(PRIMARY, from_s, until_s, moved_s, paged_s, frees_reads)
 
     def _reaction_s(self, fault: Fault) -> tuple[float, float]:
         """Return how long it may take until the users have moved, and until somebody is paged."""
-        if fault is Fault.SLOW:
+        if fault is Fault.SLOW or fault not in TIMES or self.hit:
             return math.inf, math.inf
         if fault is Fault.STALL:
             return math.inf, STALL_PAGE_S
@@ -263,16 +341,18 @@ class Disturbance:
         """When the last request begins."""
         outage = self.outage
         # After a failover, only a held region has something left to show.
-        if self.death or (outage.paged_s <= outage.until_s and not self.manual):
+        until_s = self.spells[-1].until_s
+        if until_s == math.inf or (outage.paged_s <= outage.until_s and not self.manual):
             return outage.until_s
-        return self.spells[-1].until_s + OBSERVED_S
+        return until_s + OBSERVED_S
 
 
 def parse(name: str) -> Disturbance:
     """Return the scenario for a seed, or for a name such as `restart:3` or `uplink:60:manual`."""
     if name.isdigit():
         return generate(int(name))
-    types = get_type_hints(Disturbance) | {"death": Fault, "event": Event, "round_trip_s": float}
+    optional = {"check_s": float, "death": Fault, "event": Event, "round_trip_s": float}
+    types = get_type_hints(Disturbance) | optional
     try:
         fault, seconds, *options = name.split(":")
         pairs = (option.partition("=") for option in options)
@@ -288,7 +368,7 @@ def parse(name: str) -> Disturbance:
 def generate(seed: int) -> Disturbance:
     """Return the random scenario of a seed. Consecutive seeds take the faults in turn."""
     chance = random.Random(f"disturbance {seed}")
-    scenario = _random_world(list(Fault)[seed % len(Fault)], chance, seed)
+    scenario = random_world(list(TIMES)[seed % len(TIMES)], chance, seed)
     if scenario.manual and scenario.fault in DEATHS and chance.random() < 0.2:
         return replace(scenario, for_s=scenario.harmless_s, flaps=True)
     if scenario.fault is Fault.SLOW or (scenario.harmless_s and chance.random() < 0.6):
@@ -298,7 +378,9 @@ def generate(seed: int) -> Disturbance:
         return replace(scenario, death=chance.choice(DEATHS), pause_s=chance.choice((-1, 0.5, 3)))
 
     if chance.random() < 0.5:
-        events = [event for event in Event if event != "restart" or scenario.fault not in OF_NODES]
+        events = [
+            one for one in RANDOM_EVENTS if one != "restart" or scenario.fault not in OF_NODES
+        ]
         event = chance.choice(events)
         event_s = chance.choice((3, 10, 20, 40) if event is Event.RESTART else (3, 10, 20))
         scenario = replace(scenario, event=event, event_s=event_s)
@@ -307,7 +389,7 @@ def generate(seed: int) -> Disturbance:
     return replace(scenario, for_s=math.ceil(max(filter(math.isfinite, due_s)) - outage.from_s))
 
 
-def _random_world(fault: Fault, chance: random.Random, seed: int) -> Disturbance:
+def random_world(fault: Fault, chance: random.Random, seed: int) -> Disturbance:
     """Return a scenario with random settings, applications and users, whose fault takes no time."""
     is_manual = chance.random() < 0.5
     return Disturbance(
@@ -336,144 +418,6 @@ def _random_world(fault: Fault, chance: random.Random, seed: int) -> Disturbance
     )
 
 
-# Playing
-
-
-def simulate(scenario: Disturbance, folder: Path) -> Trace:
-    """Run a scenario in an empty directory."""
-    return play(scenario, Cluster(scenario.topology, folder, scenario.seed))
-
-
-def play(scenario: Disturbance, cluster: Cluster) -> Trace:
-    """Configure a cluster that hasn't started, and play the scenario on it."""
-    _configure(scenario, cluster)
-    tasks = start_crowds(cluster, *_crowds(scenario))
-    cluster.start()
-    actions: list[tuple[float, Callable[[], object]]] = []
-    for fault, from_s, until_s in scenario.spells:
-        undo = contextlib.ExitStack()
-        actions += [(from_s, partial(_inject, fault, cluster, undo)), (until_s, undo.close)]
-    if scenario.event:
-        event_s = scenario.fault_s + scenario.event_s
-        actions.append((event_s, partial(_operate, scenario.event, cluster)))
-    for at_s, action in sorted(actions, key=lambda pair: pair[0]):
-        if at_s < math.inf:
-            cluster.wait(max(0.0, at_s - clock.elapsed_s))
-            action()
-    cluster.wait(scenario.end_s + PATIENCE_S + 1 - clock.elapsed_s)
-    cluster.raise_crashes()
-    for task in tasks:
-        task.result()
-    return cluster.trace
-
-
-def _crowds(scenario: Disturbance) -> Iterator[Crowd]:
-    users = Crowd(
-        PRIMARY,
-        REQUESTS_PER_S,
-        USERS_S,
-        scenario.end_s,
-        networks=40,
-        has_logins=True,
-        front_door=REMOTE_EDGE if scenario.proxy else "",
-        patience_s=scenario.patience_s,
-        leaves_s=scenario.end_s + PATIENCE_S,
-        body="item=1",
-        pause_s=(scenario.fault_s - scenario.quiet_s, scenario.fault_s),
-    )
-    yield replace(users, write_share=0.5, repeats=scenario.repeats)
-    others = replace(users, requests_per_s=1, is_measured=False)
-    if scenario.static:
-        yield replace(others, requests_per_s=scenario.static, paths=(STATIC_PATH,))
-    if scenario.polls:
-        yield replace(others, paths=(POLL_PATH,), patience_s=2 * POLL_S)
-    if scenario.uploads:
-        yield replace(others, networks=1, has_logins=False, write_share=1, hangs_up=True)
-
-
-def _configure(scenario: Disturbance, cluster: Cluster) -> None:
-    file = cluster.file("gslb.yaml")
-    service = {"regions": [PRIMARY, STANDBY], "steering": ["failover"]}
-    service |= {"failback": "manual"} if scenario.manual else {"spillover": scenario.spillover}
-    if scenario.service_check:
-        service["check"] = {"type": "http", "path": "/health"}
-    if scenario.proxy:
-        service["frontdoor"] = {"mode": "proxy"}
-        file.set("edge/frontdoor", {"listen": [f"0.0.0.0:{HTTP_PORT}"]})
-    file.set("services", {NEAREST: service})
-    for region in cluster.topology.regions:
-        file = cluster.file(f"{region}.yaml")
-        if scenario.check is Check.TCP:
-            file.set("balancer/pools/web/health", {"type": "tcp"})
-        if scenario.sticky:
-            file.update("balancer/pools/web", sticky={"by": "cookie"})
-    for name in cluster.topology.servers:
-        website = cluster.add(name, partial(Website, workers=WORKERS_PER_REGION))
-        website.check_needs_database = scenario.check is Check.DEEP
-        website.streams = scenario.fault is Fault.STALL
-        cluster.servers[name] = website
-    share_cookie_key(cluster)
-    locate_crowds(cluster)
-    if cluster.topology.shares_hosts:
-        use_node_keys(cluster)
-
-
-# The faults that are attributes of a Website.
-_ATTRIBUTES = {
-    Fault.CLOSE: {"relay": "close"},
-    Fault.BAD_GATEWAY: {"relay": "502"},
-    Fault.DATABASE: {"database_s": math.inf},
-    Fault.ERRORS: {"database_fails": True},
-    Fault.LATE_ERRORS: {"database_fails": True, "database_s": SLOW_RESPONSE_S},
-    Fault.SLOW: {"database_s": SLOW_RESPONSE_S},
-    Fault.STALL: {"stalls": True},
-}
-
-
-def _inject(fault: Fault, cluster: Cluster, undo: contextlib.ExitStack) -> None:
-    topology = cluster.topology
-    servers, nodes = topology.servers_of(PRIMARY), topology.nodes_of(PRIMARY)
-    names = nodes if fault in OF_NODES else servers
-    cluster.log(f"begins: {fault}")
-    undo.callback(cluster.log, f"ends: {fault}")
-    match fault:
-        case Fault.RESTART | Fault.CRASH:
-            for name in names:
-                if cluster.programs[name].is_started:
-                    cluster.kill(name)
-                    undo.callback(cluster.start, name)
-        case Fault.HANG | Fault.FREEZE:
-            cluster.freeze(*names)
-            undo.callback(cluster.thaw, *names)
-        case Fault.SILENT:
-            for name in servers:
-                undo.enter_context(cluster.partition(name, *nodes))
-        case Fault.UPLINK:
-            site = [name for name in topology.hosts if topology.site_of(name) == PRIMARY]
-            for name in site:
-                undo.enter_context(cluster.partition(name, *sorted(network.hosts.keys() - site)))
-        case _:
-            for website in map(cluster.servers.get, servers):
-                before = {key: getattr(website, key) for key in _ATTRIBUTES[fault]}
-                _change(website, _ATTRIBUTES[fault])
-                undo.callback(_change, website, before)
-
-
-def _change(website: Website, attributes: dict[str, object]) -> None:
-    vars(website).update(attributes)
-    website.process.start(website.resume())
-
-
-def _operate(event: Event, cluster: Cluster) -> None:
-    if event is Event.RESTART:
-        for name in cluster.topology.nodes_of(PRIMARY):
-            cluster.kill(name)  # as in `gslb restart`, it announces no shutdown
-            cluster.start(name)
-    else:
-        command = ("drain",) if event is Event.DRAIN else ("override", "force", "down")
-        record_command(cluster, *command, PRIMARY, on=REMOTE_EDGE)
-
-
 # Judging
 
 
@@ -482,7 +426,7 @@ def terms_of(scenario: Disturbance) -> Terms:
     reasons_s = [spell.from_s for spell in spells[1:]]
     if scenario.for_s > scenario.harmless_s:
         reasons_s.append(scenario.fault_s + scenario.harmless_s)
-    unreachable = [_unreachable(spell) for spell in spells]
+    unreachable = [_unreachable(spell) for spell in spells if not scenario.is_served]
     if scenario.event:
         event_s = scenario.fault_s + scenario.event_s
         reasons_s.append(event_s)
@@ -492,7 +436,8 @@ def terms_of(scenario: Disturbance) -> Terms:
         scenario.topology,
         (scenario.outage,),
         unmoved_until_s=calm_until_s,
-        unpaged_until_s=calm_until_s,
+        unpaged_until_s=0.0 if scenario.fault in LATE_STARTS else calm_until_s,  # a site is away
+        served=PRIMARY if scenario.is_served else "",
         primary=PRIMARY if scenario.manual else "",
         cut_off=tuple(spell[1:] for spell in spells if spell.fault in {Fault.FREEZE, Fault.UPLINK}),
         unreachable=tuple(unreachable),
@@ -525,14 +470,14 @@ UNDETECTED = {
     # The region stays up, so `error_rate` is the only page that a lasting fault would get.
     "Errors that the checks don't see page after 10 s, also with a manual failback": Limit(
         "short_faults_page_nobody",
-        lambda one: one.manual and one.for_s > 10 and one.check not in TIMES[one.fault].seen_by,
+        lambda one: one.manual and one.for_s > 10 and one.is_unchecked,
         "502:18:manual:check=tcp",
     ),
     "A node that crashes early in a hang that the checks don't see may not find it again": Limit(
         "an_outage_pages",
         lambda one: (
             one.event is Event.RESTART
-            and one.check not in TIMES[one.fault].seen_by
+            and one.is_unchecked
             and one.fault in {Fault.HANG, Fault.DATABASE}
             and one.event_s <= 20
         ),
@@ -556,17 +501,3 @@ def violations(scenario: Disturbance, trace: Trace) -> list[Violation]:
     """Return the violations that aren't known limits."""
     known = {limit.invariant for limit in UNDETECTED.values() if limit.applies(scenario)}
     return [one for one in all_violations(scenario, trace) if one.invariant not in known]
-
-
-def summary(scenario: Disturbance, trace: Trace) -> str:
-    """Describe what the users got. The downtime is the time in which so many requests arrive."""
-    requests = [request for request in trace.requests if request.is_measured]
-    failed = sum(request.has_failed for request in requests)
-    logins = sum(request.has_lost_login for request in requests)
-    text = f"{failed / REQUESTS_PER_S:.0f} s of downtime, {logins} lost logins"
-    if moves_s := [one.until_s for one in requests if one.served_by == STANDBY]:
-        text += f", the standby serves after {min(moves_s) - scenario.fault_s:.0f} s"
-    for one in trace.notifications:
-        if one.level == "page":
-            text += f", {one.rule} {one.status} after {one.at_s - scenario.fault_s:.0f} s"
-    return text

@@ -55,7 +55,6 @@ QUEUE_S = 2.0  # the queue holds this much work
 STALLING_PATH = "/stalls"
 POLL_PATH = "/poll"
 POLL_S = 20.0
-STATIC_PATH = "/static/site.css"  # only of a Website
 BROKEN_PATH = "/broken"
 SLOW_PAGE_S = 3.0
 LOGIN_PATH = "/login"
@@ -219,6 +218,16 @@ class Server(Program):
         else:
             self._respond(transport, self.statuses.get(path, self.status), self.delay_s)
 
+    def _handles_login(self, head: str, transport: asyncio.Transport) -> bool:
+        """Respond to a login, or to a user of another region. Return whether it was either."""
+        login = f"{LOGIN_COOKIE}={self.host.site}"
+        if head.split(maxsplit=2)[1] == LOGIN_PATH:
+            self._respond(transport, 200, fields=f"Set-Cookie: {login}\r\n")
+            return True
+        if is_unknown := f"{LOGIN_COOKIE}=" in head and login not in head:
+            self._respond(transport, 302)
+        return is_unknown
+
     def _respond(
         self, transport: asyncio.Transport, status: int, after_s: float = 0.0, fields: str = ""
     ) -> None:
@@ -271,12 +280,9 @@ class FiniteServer(Server):
 
     def receive(self, head: str, transport: asyncio.Transport) -> None:
         method, path, _ = head.split(maxsplit=2)
-        login = f"{LOGIN_COOKIE}={self.host.site}"
-        if path == LOGIN_PATH:
-            self._respond(transport, 200, fields=f"Set-Cookie: {login}\r\n")
-        elif f"{LOGIN_COOKIE}=" in head and login not in head:
-            self._respond(transport, 302)
-        elif path == STALLING_PATH or (self.stalls and path == "/"):
+        if self._handles_login(head, transport):
+            return
+        if path == STALLING_PATH or (self.stalls and path == "/"):
             field = b"Transfer-Encoding: chunked" if self.omits_length else b"Content-Length: 10"
             transport.write(b"HTTP/1.1 200 OK\r\n%b\r\n\r\n" % field)
         elif path == POLL_PATH:
@@ -309,71 +315,6 @@ class FiniteServer(Server):
         is_slow = self.slow_share and random.random() < self.slow_share
         self._respond(transport, status, self.delay_s + is_slow * SLOW_PAGE_S)
         self._work()
-
-
-class Website(FiniteServer):
-    """Its pages need a database, while its static files and its long polls don't.
-
-    Attributes:
-        check_needs_database: Whether the health check is delayed and fails like a page.
-        database_s: How long the database takes. What waits for ever goes on with `resume`.
-        database_fails: Whether a page then gets 500.
-        streams: Whether pages have no `Content-Length`. With `stalls`, they end after their head.
-        relay: What a local proxy does while the application behind it is gone: "close" accepts
-            connections and closes them, as docker-proxy does, and "502" responds, as nginx does.
-    """
-
-    def __init__(self, host: Host, workers: int) -> None:
-        super().__init__(host, workers)
-        self.check_needs_database = True
-        self.database_s = 0.0
-        self.database_fails = False
-        self.streams = False
-        self.relay = ""
-
-    async def main(self) -> None:
-        self._connections: list[asyncio.Transport] = []
-        self._waiting: list[tuple[str, asyncio.Transport]] = []
-        await super().main()
-
-    async def resume(self) -> None:
-        """Apply a change of the attributes to the open connections and the waiting requests."""
-        while self.relay == "close" and self._connections:
-            self._connections.pop().close()
-        waiting, self._waiting = self._waiting, []
-        for request in waiting:
-            self.receive(*request)
-
-    def accept(self, transport: asyncio.Transport) -> None:
-        if self.relay == "close":
-            transport.close()
-        else:
-            self._connections.append(transport)
-
-    def receive(self, head: str, transport: asyncio.Transport) -> None:
-        path = head.split(maxsplit=2)[1]
-        is_check = path in self.statuses
-        if self.relay:
-            self._respond(transport, 502)
-        elif path == STATIC_PATH or (is_check and not self.check_needs_database):
-            self._respond(transport, 200)
-        elif path == POLL_PATH:
-            self._respond(transport, 200, POLL_S)
-        elif self.database_s == math.inf:
-            self._waiting.append((head, transport))
-        elif self.database_fails:
-            self._respond(transport, 500, self.database_s)
-        elif self.streams and not is_check:
-            self.process.start(self._stream(transport))
-        else:
-            asyncio.get_running_loop().call_later(self.database_s, super().receive, head, transport)
-
-    async def _stream(self, transport: asyncio.Transport) -> None:
-        transport.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
-        await asyncio.sleep(COST_S)
-        if not (self.stalls or transport.is_closing()):
-            body = self.host.name.encode()
-            transport.write(b"%x\r\n%b\r\n0\r\n\r\n" % (len(body), body))
 
 
 class ServerWithDatabase(Server):

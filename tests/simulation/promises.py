@@ -5,8 +5,9 @@
 2. With a manual failback, a region whose clients have moved executes no more of their writes.
 3. A lasting outage moves the users and pages somebody, with no all-clear while requests fail.
 4. A short fault moves nobody, and pages nobody.
-
-A fifth is about DNS answers, so it is in invariant_steering.py: `answers_leave_dead_regions`.
+5. DNS answers leave a dead region. This one is in invariant_steering.py: `answers_leave_dead_regions`.
+6. While nearly all requests would be answered, checks that time out and nodes that start late move
+   nobody, and hold no region.
 
 They never look into a node. Each kind of scenario says in its `Terms` what it has done to the cluster.
 """
@@ -62,6 +63,7 @@ class Terms:
     Attributes:
         unmoved_until_s: Until then, nothing has happened that may move a user.
         unpaged_until_s: The same for a page.
+        served: The region that would answer nearly all requests throughout the run; else "".
         primary: The first region of a service with a manual failback; else "".
         cut_off: When nodes were frozen or cut off, and so learned nothing.
         unreachable: When a write may have found no server within 3 s.
@@ -71,6 +73,7 @@ class Terms:
     outages: tuple[Outage, ...] = ()
     unmoved_until_s: float = 0.0
     unpaged_until_s: float = 0.0
+    served: str = ""
     primary: str = ""
     cut_off: tuple[Period, ...] = ()
     unreachable: tuple[Period, ...] = ()
@@ -127,18 +130,23 @@ def unattended_writes_are_delivered(terms: Terms, trace: Trace) -> Iterator[str]
 
 
 def a_former_primary_executes_no_writes(terms: Terms, trace: Trace) -> Iterator[str]:
-    """Once a standby has executed a write, the primary gets none until an operator allows it."""
-    elsewhere_s = [one.at_s for one in trace.executions if one.region != terms.primary]
-    if not terms.primary or not elsewhere_s:
+    """Once another region has executed a write, this one gets none until an operator allows it.
+
+    That also goes for a standby that has taken over, and is then replaced itself.
+    """
+    if not terms.primary:
         return
     delay_s = SPREAD_S + travel_s(terms.topology, round_trips=2)
     allowing = (one for one in trace.commands if {"undrain", "--sessions-until"} & {*one.arguments})
     allowed_s = min((one.at_s for one in allowing), default=math.inf)
-    moved_s = min(elsewhere_s)
+    first_s = {terms.primary: -math.inf}
     for one in trace.executions:
-        is_late = one.region == terms.primary and moved_s + delay_s < one.sent_s < allowed_s
+        first_s[one.region] = min(one.at_s, first_s.get(one.region, math.inf))
+    for one in trace.executions:
+        moved_s = min((s for s in first_s.values() if s > first_s[one.region]), default=math.inf)
+        is_late = moved_s + delay_s < one.sent_s < allowed_s
         if is_late and not _overlaps(terms.cut_off, one.sent_s - RECONNECT_S, one.sent_s):
-            yield f"the standby has executed writes since {moved_s:.2f} s: {one}"
+            yield f"another region has executed writes since {moved_s:.2f} s: {one}"
 
 
 def the_standby_serves_only_with_a_hold(terms: Terms, trace: Trace) -> Iterator[str]:
@@ -219,6 +227,20 @@ def short_faults_page_nobody(terms: Terms, trace: Trace) -> Iterator[str]:
             yield f"at {page.at_s:.0f} s: {page.rule}: {page.text}"
 
 
+# Promise 6
+
+
+def served_users_stay(terms: Terms, trace: Trace) -> Iterator[str]:
+    """No edge names another region, no other region serves a user, and nothing is held."""
+    if not terms.served:
+        return
+    for answer in trace.answers:
+        if set(answer.regions) - {terms.served}:
+            yield f"moved without a reason: {answer}"
+    yield from (f"moved without a reason: {one}" for one in trace.requests if has_moved(one))
+    yield from (str(one) for one in trace.notifications if one.rule == "region_held")
+
+
 # No known limit may excuse these.
 ABOUT_WRITES = (
     abandoned_writes_are_not_sent,
@@ -235,4 +257,5 @@ PROMISES = (
     no_all_clear_while_requests_fail,
     short_faults_move_nobody,
     short_faults_page_nobody,
+    served_users_stay,
 )

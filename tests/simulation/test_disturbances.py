@@ -5,6 +5,7 @@ from dataclasses import asdict
 
 import pytest
 
+from tests.simulation.disturbance_player import play
 from tests.simulation.disturbances import (
     UNDETECTED,
     Event,
@@ -12,7 +13,6 @@ from tests.simulation.disturbances import (
     all_violations,
     generate,
     parse,
-    play,
     terms_of,
     violations,
 )

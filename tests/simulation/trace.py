@@ -1,7 +1,7 @@
 """What was observed in a run. Times are virtual seconds since the start of the cluster.
 
-`requests`, `executions`, `notifications` and `commands` are the ledger, by which promises.py judges
-a run.
+`requests`, `answers`, `executions`, `notifications` and `commands` are the ledger, by which
+promises.py judges a run.
 """
 
 from __future__ import annotations
@@ -141,6 +141,17 @@ class ReachedLimit:
     at_s: float
     node: str
     label: str
+
+
+@dataclass(frozen=True, slots=True)
+class LoggedEvent:
+    """A node has logged a change, such as that a "server" is "down": see gslb/common/events.py."""
+
+    at_s: float
+    node: str
+    kind: str
+    subject: str
+    state: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -284,6 +295,7 @@ class Trace:
     readiness: list[tuple[float, bool]] = field(default_factory=list)
     scopes: list[ScopeSample] = field(default_factory=list)
     limits: list[ReachedLimit] = field(default_factory=list)
+    events: list[LoggedEvent] = field(default_factory=list)
     visits: list[Visit] = field(default_factory=list)
     connected_visits: list[Visit] = field(default_factory=list)
     known_leaders: list[KnownLeader] = field(default_factory=list)

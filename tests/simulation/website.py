@@ -1,0 +1,178 @@
+"""The application of the disturbances: pages that need a database, and what doesn't need it."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import random
+from collections import deque
+from dataclasses import dataclass
+
+from tests.simulation.processes import Host
+from tests.simulation.programs import POLL_PATH, POLL_S, Server
+
+STATIC_PATH = "/static/site.css"
+EVENTS_PATH = "/events"
+HEAVY_QUERY = "?heavy"  # a request that ends with this is never answered
+QUICK_S = 0.03
+DOWNLOAD_S = 3.0
+PART_S = 0.25  # between the parts of a body that flows
+EVENT_S = 2.0  # between the events of a stream
+JITTER = 0.2  # of each time
+
+
+@dataclass(frozen=True, slots=True)
+class Behaviour:
+    """How a Website responds at the moment. What takes for ever goes on at the next change.
+
+    Attributes:
+        share: That of the pages which take `page_s`. The others are quick.
+        status: That of the pages.
+        workers: Pages, files and checks wait in one queue for these, even if their clients have
+            left. 0 means that there are always enough.
+        stalls: Whether pages end after their head.
+        relay: What a local proxy does while the application behind it is gone: "close" accepts
+            connections and closes them, as docker-proxy does, and "502" responds, as nginx does.
+    """
+
+    page_s: float = QUICK_S
+    check_s: float = QUICK_S
+    file_s: float = QUICK_S
+    share: float = 1.0
+    status: int = 200
+    check_status: int = 200
+    workers: int = 0
+    stalls: bool = False
+    relay: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class _Request:
+    path: str
+    transport: asyncio.Transport
+    has_head: bool = False  # the head of its response has been sent
+
+
+class Website(Server):
+    """Serves pages, static files, long polls and event streams. Each region keeps its own logins.
+
+    Attributes:
+        streams: Whether the head of a page is sent at once, before the work for its body.
+        flows_s: For how long the body of a page arrives in small parts, like a generated text.
+        downloads: Whether that of a static file does, for DOWNLOAD_S.
+        poll_s: When a long poll is answered, on average.
+        failing_checks: So many of the next health checks get 500.
+    """
+
+    def __init__(self, host: Host, behaviour: Behaviour) -> None:
+        super().__init__(host)
+        self.behaviour = behaviour
+        self.streams = False
+        self.flows_s = 0.0
+        self.downloads = False
+        self.poll_s = POLL_S
+        self.failing_checks = 0
+        self._chance = random.Random()  # its own, so that gslb's random numbers don't change it
+
+    async def main(self) -> None:
+        self._connections: list[asyncio.Transport] = []
+        self._queue = deque[_Request]()
+        self._stuck: list[_Request] = []
+        self._busy_workers = 0
+        await super().main()
+
+    def change(self, behaviour: Behaviour) -> None:
+        self.behaviour = behaviour
+        self.process.start(self._resume())
+
+    async def _resume(self) -> None:
+        while self.behaviour.relay == "close" and self._connections:
+            self._connections.pop().close()
+        self._busy_workers -= len(self._stuck)
+        self._queue.extendleft(reversed(self._stuck))
+        self._stuck = []
+        self._work()
+
+    def accept(self, transport: asyncio.Transport) -> None:
+        if self.behaviour.relay == "close":
+            transport.close()
+        else:
+            self._connections.append(transport)
+
+    def receive(self, head: str, transport: asyncio.Transport) -> None:
+        path = head.split(maxsplit=2)[1]
+        if self.behaviour.relay:
+            self._respond(transport, 502)
+        elif path == POLL_PATH:
+            if self.poll_s < math.inf:
+                self._respond(transport, 200, self.poll_s * self._chance.uniform(0.5, 1.5))
+        elif path == EVENTS_PATH:
+            self._send_head(transport, "Content-Type: text/event-stream\r\n")
+            self._send_body(transport, EVENT_S * self._chance.randint(3, 8), EVENT_S)
+        elif not path.endswith(HEAVY_QUERY):
+            self._enqueue(head, _Request(path, transport))
+
+    def _enqueue(self, head: str, request: _Request) -> None:
+        # A login is looked up in the database, so it fails and hangs like a page.
+        works = self.behaviour.page_s < math.inf and self.behaviour.status == 200
+        if not (
+            works and request.path != STATIC_PATH and self._handles_login(head, request.transport)
+        ):
+            self._queue.append(request)
+            self._work()
+
+    def _work(self) -> None:
+        while self._queue and self._busy_workers < (self.behaviour.workers or math.inf):
+            self._busy_workers += 1
+            self._begin(self._queue.popleft())
+
+    def _begin(self, request: _Request) -> None:
+        now, transport = self.behaviour, request.transport
+        status, flows_s = 200, 0.0
+        if request.path in self.statuses:
+            took_s, status = now.check_s, 500 if self.failing_checks else now.check_status
+            self.failing_checks = max(0, self.failing_checks - 1)
+        elif request.path == STATIC_PATH:
+            took_s, flows_s = now.file_s, DOWNLOAD_S * self.downloads
+        else:
+            took_s = now.page_s if self._chance.random() < now.share else QUICK_S
+            status, flows_s = now.status, self.flows_s
+            if self.streams and status == 200 and not request.has_head:
+                self._send_head(transport)
+                request = _Request(request.path, transport, has_head=True)
+            if now.stalls:
+                self._busy_workers -= 1
+                return
+        if took_s == math.inf:
+            self._stuck.append(request)
+            return
+        took_s *= self._chance.uniform(1 - JITTER, 1 + JITTER)
+        asyncio.get_running_loop().call_later(took_s, self._finish, request, status, flows_s)
+
+    def _finish(self, request: _Request, status: int, flows_s: float) -> None:
+        if request.has_head or (flows_s and status == 200):
+            if not request.has_head:
+                self._send_head(request.transport)
+            self._send_body(request.transport, flows_s, PART_S)
+        else:
+            self._respond(request.transport, status)
+        self._busy_workers -= 1
+        self._work()
+
+    def _send_head(self, transport: asyncio.Transport, fields: str = "") -> None:
+        if not transport.is_closing():
+            transport.write(
+                f"HTTP/1.1 200 OK\r\n{fields}Transfer-Encoding: chunked\r\n\r\n".encode()
+            )
+
+    def _send_body(self, transport: asyncio.Transport, left_s: float, pause_s: float) -> None:
+        """Send a space after each pause, and at the end the name of the host."""
+        if transport.is_closing():
+            return
+        if left_s <= 0:
+            name = self.host.name.encode()
+            transport.write(b"%x\r\n%b\r\n0\r\n\r\n" % (len(name), name))
+            return
+        transport.write(b"1\r\n \r\n")
+        loop = asyncio.get_running_loop()
+        loop.call_later(pause_s, self._send_body, transport, left_s - pause_s, pause_s)
