@@ -11,7 +11,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo lint reference size format lint-ci docs test check test-all coverage programs bench simulate recording dist audit lock clean
+.PHONY: help .venv demo lint reference size format lint-ci docs test check test-all coverage programs bench simulate situations recording dist audit lock clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 12
@@ -126,6 +126,9 @@ bench: .venv/.tools  ## compare CPU time and memory with nginx, HAProxy, Caddy, 
 MINUTES ?= 30
 simulate: .venv/.tools  ## run whole clusters on a virtual clock through random faults for MINUTES; SEED=7 replays one, SIMULATE=--help lists the options
 	$(BIN)/python -m tests.simulation $(if $(SEED),--seed $(SEED),--minutes $(MINUTES)) $(SIMULATE)
+
+situations: .venv/.tools  ## play the table of situations, and update docs/concepts/situations.md; ROWS="db*" plays some, ROWS=--control tests the verdicts
+	set -f; $(BIN)/python -m tests.simulation --situations $(ROWS)
 
 recording: .venv/.tools  ## record what this version sends, stores and prints in tests/recordings, for the tests of later ones
 	$(BIN)/python -m tests.simulation --record

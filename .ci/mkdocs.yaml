@@ -102,6 +102,7 @@ nav:
   - Concepts:
       - How gslb works: concepts/overview.md
       - Failover: concepts/failover.md
+      - What happens when: concepts/situations.md
       - Passive health checks and spillover: concepts/outcomes.md
       - Shared state: concepts/state.md
       - Performance: concepts/performance.md

@@ -32,7 +32,16 @@ def parse_arguments() -> argparse.Namespace:
         "--disturbance",
         nargs="+",
         metavar="NAME",
-        help="play a fault by its SEED, or as FAULT:SECONDS[:OPTION]... (see the README)",
+        help="play a SEED, a situation, situation:SEED or FAULT:SECONDS[:OPTION]... (see the README)",
+    )
+    parser.add_argument(
+        "--situations",
+        nargs="*",
+        metavar="PATTERN",
+        help="play rows of the table of situations, or all, and update their page",
+    )
+    parser.add_argument(
+        "--control", action="store_true", help="play those rows as if gslb did nothing"
     )
     parser.add_argument(
         "--drill", nargs="+", type=int, metavar="SEED", help="drill an untidy but healthy cluster"
@@ -58,10 +67,13 @@ def main() -> int:
     from tests.simulation.drills import sweep
     from tests.simulation.recorder import write_recording
     from tests.simulation.search import search
+    from tests.simulation.situations_page import play_table
 
     if options.record:
         run_forked(write_recording)
         return 0
+    if options.situations is not None:
+        return play_table(options)
     return sweep(options.drill) if options.drill else search(options)
 
 

@@ -9,7 +9,8 @@ import pickle
 import sys
 import tempfile
 import traceback
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
@@ -36,16 +37,36 @@ def load_simulator() -> None:
 
 def run_forked(simulation: Callable[[Path], T]) -> T:
     """Call `simulation` with an empty directory in a child process, and return its result."""
-    with tempfile.TemporaryDirectory(prefix="gslb-simulation-") as name:
-        result = Path(name) / "result.pickle"
-        sys.stdout.flush()
-        pid = os.fork()
-        if not pid:
-            _run_as_child(simulation, result)
-        os.waitpid(pid, 0)
-        if not result.exists():
-            raise SimulationCrashed
-        return pickle.loads(result.read_bytes())
+    return _fork(simulation)()
+
+
+def run_all_forked(simulations: Iterable[Callable[[Path], T]]) -> Iterator[T]:
+    """Run each like `run_forked`, one on each core, and yield the results in their order."""
+    running = deque[Callable[[], T]]()
+    for simulation in simulations:
+        running.append(_fork(simulation))
+        if len(running) >= len(os.sched_getaffinity(0)):
+            yield running.popleft()()
+    yield from (wait() for wait in running)
+
+
+def _fork(simulation: Callable[[Path], T]) -> Callable[[], T]:
+    """Start a child process, and return a function that waits for its result."""
+    folder = tempfile.TemporaryDirectory(prefix="gslb-simulation-")
+    result = Path(folder.name) / "result.pickle"
+    sys.stdout.flush()
+    pid = os.fork()
+    if not pid:
+        _run_as_child(simulation, result)
+
+    def wait() -> T:
+        with folder:
+            os.waitpid(pid, 0)
+            if not result.exists():
+                raise SimulationCrashed
+            return pickle.loads(result.read_bytes())
+
+    return wait
 
 
 def _run_as_child(simulation: Callable[[Path], object], result: Path) -> None:

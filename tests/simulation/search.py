@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import asdict, replace
 from functools import partial
 
-from tests.simulation import disturbances
+from tests.simulation import disturbance_player, disturbances, situations, situations_page
 from tests.simulation.invariant_outcomes import incident_violations, load_violations
 from tests.simulation.invariants import Violation, violations
 from tests.simulation.launcher import SimulationCrashed, run_forked
@@ -52,7 +52,7 @@ PLAYERS = {
     Scenario: simulate,
     LoadScenario: simulate_load,
     MistakeScenario: simulate_mistake,
-    disturbances.Disturbance: disturbances.simulate,
+    disturbances.Disturbance: disturbance_player.simulate,
 }
 
 real_clock = time.perf_counter  # the simulation doesn't replace this one
@@ -189,21 +189,22 @@ def report_mistake(seed: int, options: argparse.Namespace) -> bool:
 
 def report_disturbance(name: str, options: argparse.Namespace) -> bool:
     """Play an argument of `--disturbance`, and return whether it has violated an invariant."""
-    scenario = disturbances.parse(name)
+    scenario = situations.parse(name)
     started_s = os.times().children_user
     trace = run(scenario)
     violated = disturbances.violations(scenario, trace)
     print_details(trace, options)
     cpu_s = os.times().children_user - started_s
     print(f"--disturbance {scenario} ({cpu_s:.0f} s of CPU time): {'FAILED' if violated else 'ok'}")
-    print(f"    {disturbances.summary(scenario, trace)}")
+    print(f"    {situations_page.summary(scenario, trace)}")
     print_violations(violated)
     return bool(violated)
 
 
 def report_other_kinds(seed: int, options: argparse.Namespace) -> dict[str, bool]:
     """Play what a search adds to a seed. Return whether each has failed, by its option."""
-    results = {f"--disturbance {seed}": report_disturbance(str(seed), options)}
+    names = str(seed), f"situation:{seed}"
+    results = {f"--disturbance {name}": report_disturbance(name, options) for name in names}
     loads = [f"outage:{seed}"] if seed % OUTAGE_EVERY == 0 else []
     if seed % LOAD_EVERY == 0:
         results[f"--mistake {seed // LOAD_EVERY}"] = report_mistake(seed // LOAD_EVERY, options)
