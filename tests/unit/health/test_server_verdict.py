@@ -91,3 +91,22 @@ def test_only_a_server_in_use_that_passes_after_a_failure_can_take_over():
     assert not pool.is_last("a")
     pool.keep_only({"a"})
     assert pool.is_last("a")
+
+
+def restarting_s(checks):
+    """Return that time at the last of some checks, one a second: x fails, + passes, ! is stable."""
+    pool = PoolHistory()
+    for now, check in enumerate(checks):
+        if check == "x":
+            times = pool.record_failure("a", now, has_timed_out=False)
+        else:
+            pool.record_pass("a", now, is_in_use=True, is_stable=check == "!")
+    return times.restarting_s(now)
+
+
+@pytest.mark.parametrize(
+    ("checks", "expected_s"),
+    [("xxxx", 3), ("x++++xxx", 3), ("xxx++++x", 3), ("x+x+x+x+x+x", 5), ("xxx++!xx", 1)],
+)
+def test_only_failed_checks_use_up_the_time_for_a_restart(checks, expected_s):
+    assert restarting_s(checks) == expected_s
