@@ -105,6 +105,13 @@ def spare_pools(balancer: Balancer, status: Status) -> set[str]:
     return usable.keys() - needed - {*balancer.tcp_pools}
 
 
+def is_bypassed(pool: str, balancer: Balancer, status: Status) -> bool:
+    """Whether nothing leads to a pool, or it has no servers and other pools take its requests."""
+    if pool not in balancer.tcp_pools and not any(pool in one.pools for one in balancer.routes):
+        return True
+    return usable_counts(balancer, status).get(pool) == 0 and pool in spare_pools(balancer, status)
+
+
 def _can_serve(balancer: Balancer, usable: Mapping[str, int]) -> bool:
     """Whether the region can serve, given the number of usable servers of each counted pool."""
     if balancer.tcp_pools and not routed_pools(balancer):

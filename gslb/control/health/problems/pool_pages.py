@@ -6,7 +6,7 @@ So once `error_rate` or `latency` has paged, the problem stays until one of thes
 
 - A few requests succeed, for the URLs that were affected. Static files or a monitor don't count.
 - The region has no clients any more, because it is drained, or they have moved.
-- The pool is removed.
+- The pool is removed, or its routes send all requests to other pools.
 - None of these URLs has failed for SILENT_MAX_S.
 
 After a restart, pools.py must tell the fault from what is usual for the pool. So the histories of

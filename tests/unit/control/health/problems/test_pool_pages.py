@@ -1,5 +1,7 @@
 """What ends a page about a pool. tests/simulation/test_pool_pages.py has this with receivers."""
 
+from dataclasses import replace
+
 import pytest
 
 from gslb.balancer.passive_health import ClusterEvidence, PassiveHealth
@@ -20,7 +22,7 @@ from gslb.health.passive.passive_checks import (
     Served,
     VoteTally,
 )
-from gslb.model import Spillover, Status
+from gslb.model import Route, Spillover, Split, State, Status
 from tests.support.proxy.proxy_harness import pool_of
 from tests.support.proxy.region_failover_plans import region_plan
 
@@ -148,6 +150,28 @@ def test_a_page_ends_when_the_node_gets_no_clients(status):
     node = Node("error").fall_silent()
     node.status = status
     assert node.run(1) == "ended"
+
+
+@pytest.mark.parametrize(
+    ("route", "servers", "expected"),
+    [
+        (Route(action=Split((("old", 1),), unweighted=("web",))), {}, "ended"),
+        (Route("old"), {}, "ended"),
+        (Route(action=Split((("old", 1), ("web", 1)))), {"web": State.DRAINING}, "ended"),
+        (Route(action=Split((("old", 99), ("web", 1)))), {}, "open"),
+        (Route(action=Split((("old", 1), ("web", 1)))), {"old": State.DRAINING}, "open"),
+    ],
+    ids=["weight 0", "no route", "drained", "small weight", "the other pool is drained"],
+)
+def test_a_page_ends_when_another_pool_gets_all_requests(route, servers, expected):
+    node = Node("error").fall_silent()
+    pools = {name: pool_of([1], name) for name in ("web", "old")}
+    balancer = replace(PLAN.balancer, pools=pools, routes=(route,))
+    node.health.configure(replace(PLAN, balancer=balancer), {})
+    node.status = Status(
+        servers={f"{pool}/{pools[pool].servers[0].id}": state for pool, state in servers.items()}
+    )
+    assert node.run(1) == expected
 
 
 def test_nothing_is_left_of_a_pool_that_is_removed():
