@@ -143,6 +143,7 @@ class RegionStatus:
         session_share: The share of its sessions that a draining region still serves.
         votes: How many observers see it up, and how many vote.
         is_only_slow: Whether it is down although it accepts this node's probes, which time out.
+        lacks_servers: Whether its nodes say that they have no server. Drained ones may still run.
     """
 
     state: State
@@ -153,6 +154,7 @@ class RegionStatus:
     session_share: float = 1.0
     votes: tuple[int, int] = (0, 0)
     is_only_slow: bool = False
+    lacks_servers: bool = False
 
     @property
     def displayed_state(self) -> State:

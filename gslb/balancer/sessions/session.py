@@ -227,12 +227,20 @@ def session_unit(session_id: bytes) -> float:
 
 
 def states_for(
-    session: Session, status: Status, service: str, regions: Iterable[Region]
+    session: Session,
+    status: Status,
+    service: str,
+    regions: Iterable[Region],
+    *,
+    may_try: bool = False,
 ) -> dict[str, State]:
     """Return the states of a service's regions for a session, by name.
 
     A draining region that the session has to leave counts as DOWN. So does the standby of a manual
     failback: an old cookie must not take writes there.
+
+    With `may_try`, a drained region that only lacks servers counts as DRAINING: they may be drained,
+    too, and still have their sessions. That is for a region, which gets the request back otherwise.
     """
     unit = session_unit(session.id)
     states = {}
@@ -243,7 +251,9 @@ def states_for(
         elif health is None:
             states[region.name] = State.UNKNOWN
         elif unit < health.session_share:
-            states[region.name] = health.state
+            states[region.name] = (
+                health.displayed_state if may_try and health.lacks_servers else health.state
+            )
         else:
             states[region.name] = State.DOWN
     return states

@@ -197,7 +197,8 @@ def _to_session(
     status, here = regions.status, regions.here
     service = query.site.service
     states = {here: State.DRAINING if status.draining else State.UP}
-    states |= states_for(purpose.session, status, service, regions.rule.services[service].regions)
+    others = regions.rule.services[service].regions
+    states |= states_for(purpose.session, status, service, others, may_try=True)
     permitted = regions.permitted(query.site, query.client)
     states = {name: states[name] for name in states if permitted is None or name in permitted}
 
