@@ -1,7 +1,6 @@
 """Names that clusters claim, from the watcher's publisher through Redis to the answers."""
 
 import asyncio
-import socket
 import time
 
 import dns.message
@@ -35,10 +34,10 @@ from tests.simulation.helpers import (
     waiting_for,
 )
 from tests.simulation.http_clients import request
-from tests.simulation.network import DNS_PORT
 from tests.simulation.signer import InlineSigner
 from tests.simulation.trace import APPS, IN_BOTH, IN_VIRGINIA, NEAREST
 from tests.simulation.watchers import READY, UNREADY, add_watcher, claim
+from tests.simulation.zone_transfers import transfer
 from tests.support.dns.signed_zones import texts, validate
 
 ZONE = "example.com"
@@ -540,27 +539,6 @@ def test_a_restart_keeps_the_signatures_of_claimed_names(new_cluster):
     cluster.wait(WITHIN_S)
     assert validated(cluster, IN_VIRGINIA) == ("virginia", True)
     assert signed_query(IN_VIRGINIA, "A").answer == before
-
-
-def transfer(cluster):
-    """Return the serial, and the region of each name that has one address; None after an error."""
-    rrsets = []
-    with socket.socket() as sock:
-        sock.settimeout(5)
-        sock.connect((address("edge-1"), DNS_PORT))
-        sock.sendall(dns.message.make_query(ZONE, "AXFR").to_wire(prepend_length=True))
-        while len(texts(rrsets, "SOA")) < 2:
-            size = int.from_bytes(sock.recv(2))
-            response = dns.message.from_wire(sock.recv(size), one_rr_per_rrset=True)
-            if response.rcode():
-                return None
-            rrsets += response.answer
-    regions = {
-        rrset.name.to_text(omit_final_dot=True): cluster.region_at(text)
-        for rrset in rrsets
-        for text in texts([rrset], "A")
-    }
-    return rrsets[0][0].serial, regions
 
 
 @pytest.mark.parametrize("is_signed", [False, True])

@@ -6,6 +6,7 @@ import re
 import pytest
 from ruamel.yaml import YAML
 
+from gslb.edge.dns.transfers.damper import DOWN_S
 from gslb.health.regions.observed_weight import AWAY_MIN_S
 from gslb.health.regions.serving import SERVER_CHECK_DELAY_S
 from gslb.tools.demo.clients import get
@@ -29,6 +30,7 @@ from tests.simulation.helpers import (
 )
 from tests.simulation.programs import HTTP_PORT, Server
 from tests.simulation.trace import NEAREST
+from tests.simulation.zone_transfers import transfer
 from tests.support.clusters.sandbox import ROOT
 
 MAIL = "mail.example.com"
@@ -198,6 +200,23 @@ def test_mail_still_leaves_a_region_without_web_servers(new_cluster, fault):
     else:
         cluster.kill("dublin" if fault == "node" else "dublin-web-1")
     cluster.until(lambda: answers(cluster) == ("virginia", "virginia"), LOST_S)
+
+
+def test_secondaries_move_mail_only_when_the_edges_do(new_cluster):
+    cluster = mail_sites(new_cluster)
+    secondaries = [{"addresses": [address("clients")]}]
+    cluster.file("gslb.yaml").update("zones/example.com", secondaries=secondaries)
+    start(cluster)
+
+    def transferred():
+        _, regions = transfer(cluster)
+        return regions[MAIL], regions[NEAREST]
+
+    cluster.kill("dublin-web-2")
+    cluster.wait(LOST_S + DOWN_S)
+    assert transferred() == answers(cluster) == ("dublin", "virginia")
+    cluster.kill("dublin-web-1")
+    cluster.until(lambda: transferred() == ("virginia", "virginia"), LOST_S + DOWN_S, poll_s=1)
 
 
 def test_mail_follows_the_region_where_an_edge_may_not_see_its_pools(new_cluster):

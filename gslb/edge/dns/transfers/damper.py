@@ -47,7 +47,8 @@ class TransferInputs:
 
     Attributes:
         states: The regions that are down or draining, by `region` or `service@region`. A service
-            that keeps its clients in such a region, for its `failover_delay`, is UP there.
+            that keeps its clients in such a region is UP there. That may be due to its
+            `failover_delay`, its `tcp_pool` or an override.
         addresses: By region, if they differ from the Plan's; never empty.
         aliases: The targets of ALIAS records that have addresses.
         held: As in the Status. It needs no delay, because only an operator ends a hold.
@@ -115,7 +116,11 @@ class Damper:
         """Return the services that stay in a region that is left out, until it is back for all."""
         keys = {key for key, state in self.inputs.states.items() if state is State.UP}
         kept = {}
-        for key in sorted(keys.union(status.services if status.failovers_in_s else ())):
+        # A region that has recovered must not bring its services back before UP_S.
+        failing = {name for name, one in status.regions.items() if one.state is not State.UP}
+        if not failing.isdisjoint(left_out):
+            keys.update(key for key in status.services if key.rpartition("@")[2] in failing)
+        for key in sorted(keys):
             target = OverrideTarget.parse(key)
             health = status.of(target.service, target.region)
             if target.region in left_out and health is not None and health.state is State.UP:

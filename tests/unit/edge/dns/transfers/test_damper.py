@@ -52,16 +52,23 @@ def test_drains_and_services_count_but_an_unknown_state_does_not():
     assert damper.inputs.states == {"eu": State.DRAINING, "www@us": State.DOWN}
 
 
-def test_a_service_stays_in_a_region_that_recovers_within_its_failover_delay():
+def test_a_service_stays_in_a_region_that_fails_only_for_the_others():
     damper = Damper(TransferInputs())
     up = RegionStatus(State.UP)
-    failing = Status(regions={"eu": DOWN}, services={"www@eu": up}, failovers_in_s={"www@eu": 9})
+    failing = Status(regions={"eu": DOWN}, services={"www@eu": up})
     seen = []
     for now in range(100):
         damper.observe(failing if now < 20 else Status(regions={"eu": up}), {}, now)
         seen.append(damper.inputs.states)
     kept = {"eu": State.DOWN, "www@eu": State.UP}
     assert [states for states, _ in groupby(seen)] == [{}, kept, {}]
+
+
+def test_a_service_with_a_status_of_its_own_does_not_return_before_its_region():
+    damper = Damper(TransferInputs({"eu": State.DOWN}))
+    up = RegionStatus(State.UP)
+    damper.observe(Status(regions={"eu": up}, services={"www@eu": up}), {}, 0)
+    assert damper.inputs.states == {"eu": State.DOWN}
 
 
 def test_addresses_of_a_region_that_rotate_change_once_in_a_while():
