@@ -183,6 +183,18 @@ def test_a_standby_with_the_weight_0_still_takes_over(new_cluster):
     assert request(cluster, "virginia", "POST").status == 200
 
 
+def test_a_standby_that_recovers_takes_no_clients_from_the_next_one(new_cluster):
+    cluster = started(new_cluster, region_count=3)
+    cluster.kill("virginia")
+    cluster.until(lambda: region_states(cluster)["virginia"] == "down", FAILOVER_S)
+    cluster.output("drain", "dublin")
+    cluster.wait(SPREAD_S)
+    cluster.start("virginia")
+    cluster.wait(RETURN_S)
+    assert set(dns_regions(cluster)) == {"mumbai"}
+    assert request(cluster, "virginia", "POST").body == b"mumbai-web-1"
+
+
 def test_the_sessions_of_the_standby_return_with_the_failback(new_cluster):
     cluster = prepare(new_cluster)
     for region in cluster.topology.regions:

@@ -10,9 +10,10 @@ region recovers. By then, the edge may have restarted, or another one may have n
 
 Until the failure has lasted for the service's `failover_delay`, nothing moves: see failover_delay.py.
 
-A region without clients is never held: neither a standby, nor one whose clients had nowhere to go.
+A region without clients isn't held: neither an idle standby, nor one whose clients had nowhere to go.
 So the region that served last is normally one that isn't held. The clients of a new service count as
 those of its primary, even if that isn't up yet: what they write to the standby is missing there, too.
+For the same reason, a standby is held if it is lost when its turn comes, and the next one takes over.
 """
 
 from __future__ import annotations
@@ -102,19 +103,27 @@ def held_regions(
     for service in filter(has_manual_failback, services.values()):
         if service.home:
             continue
-        stamps = {}
-        for region in service.regions:
-            override = index.of(service.name, region.name)
-            if override is None or not service.has_manual_failback_in(region.name):
-                continue
-            # A standby with the weight 0 is still the last resort.
-            if isinstance(override, Weight) and region.name not in usual_regions(service, held=()):
-                continue
-            taken_over = override.hold_stamp if isinstance(override, TakeOut) else None
-            stamps[region.name] = taken_over or override.stamp
-        if stamps:
-            held[service.name] = tuple(sorted(stamps, key=stamps.__getitem__))
+        if names := tuple(_held_in_order(service, index)):
+            held[service.name] = names
     return held
+
+
+def _held_in_order(service: Service, index: HoldIndex) -> Iterator[str]:
+    """Yield the held regions of a service, in the order in which their clients have left."""
+    overrides = {
+        region.name: override
+        for region in service.regions
+        if (override := index.of(service.name, region.name))
+    }
+    stamps = {
+        name: (one.hold_stamp if isinstance(one, TakeOut) else None) or one.stamp
+        for name, one in overrides.items()
+    }
+    for name in filter(service.has_manual_failback_in, sorted(stamps, key=stamps.__getitem__)):
+        # A standby that had no clients when it got the weight 0 is still the last resort.
+        left_before = [other for other in stamps if stamps[other] < stamps[name]]
+        if not isinstance(overrides[name], Weight) or name in usual_regions(service, left_before):
+            yield name
 
 
 def pairs_without_sessions(
@@ -252,7 +261,8 @@ class ServingRegions:
         for service in services:
             held = status.held.get(service.name, ())
             regions = [region for region in service.regions if region.name not in held]
-            served = [region for region in regions if region.name in before.get(service.name, ())]
+            had_clients = before.get(service.name, ())
+            served = [region for region in regions if region.name in had_clients]
             lost = [region for region in served if is_lost(status.of(service.name, region.name))]
             takers = {} if is_isolated else _takers(service, regions, status)
 
@@ -281,7 +291,9 @@ class ServingRegions:
                         names += (region.name,)
                     elif service.has_manual_failback_in(region.name):
                         targets.append(region.name if self._leaves_whole(region, status) else key)
-            had_clients = before.get(service.name, ())
+                if had_clients and names and set(had_clients).isdisjoint(names):
+                    others = [region for region in regions if region not in served]
+                    targets += _passed_over(service, others, status, names)
             names += tuple(
                 name
                 for name in held
@@ -359,11 +371,29 @@ def usual_regions(service: Service, held: Collection[str]) -> tuple[str, ...]:
 def standbys_of(service: Service, status: Status) -> frozenset[str]:
     """Return an entry of `Status.standbys`. It is empty while a usual region can't have clients."""
     held = status.held.get(service.name, ())
-    usual = usual_regions(service, held)
+    weightless = [
+        name
+        for name in filter(service.has_manual_failback_in, service.region_names)
+        if (health := status.of(service.name, name)) and not health.traffic_weight.weight.value
+    ]
+    usual = usual_regions(service, (*held, *weightless)) or usual_regions(service, held)
     for health in filter(None, (status.of(service.name, name) for name in usual)):
         if health.state in {State.DOWN, State.DRAINING} or not health.traffic_weight.weight.value:
             return frozenset()
     return service.region_names.difference(usual, held)
+
+
+def _passed_over(
+    service: Service, regions: Sequence[Region], status: Status, takers: Collection[str]
+) -> Iterator[str]:
+    """Yield each lost `service@region` that would take all clients from `takers` if it recovered."""
+    for region in regions:
+        health = status.of(service.name, region.name)
+        if is_lost(health) and service.has_manual_failback_in(region.name):
+            key = service_key(service.name, region.name)
+            recovered = _takers(service, regions, _with_patience(status, [key]))
+            if not any(one.name in takers for one in recovered):
+                yield key
 
 
 def _takers(service: Service, regions: Iterable[Region], status: Status) -> dict[Region, State]:

@@ -13,9 +13,10 @@ from gslb.control.overrides.manual_failback import (
     Witness,
     held_regions,
     is_confirmed,
+    standbys_of,
 )
 from gslb.health.overrides import Overrides
-from gslb.model import Location, Region, RegionStatus, Service, State, Status
+from gslb.model import Factor, Location, Region, RegionStatus, Service, State, Status, TrafficWeight
 from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.fence import Fence
 from gslb.steering.policies.nearest import Nearest
@@ -79,6 +80,28 @@ def test_a_region_waits_if_its_clients_go_elsewhere_because_it_has_failed(servic
     assert observe(serving, seen, service=service) == []  # so an early `undrain` holds
 
 
+@pytest.mark.parametrize(
+    ("service", "seen", "targets"),
+    [
+        (WWW, status(eu=DOWN, us=DOWN), ["www@eu", "www@us"]),
+        (WWW, replace(status(us=DOWN), held={"www": ("eu",)}), ["www@us"]),
+        (WWW, status(eu=DOWN, ap=DOWN), ["www@eu"]),
+        (WWW, status(eu=DOWN, us=UNKNOWN, ap=DOWN), ["www@eu"]),
+        (ONLY_EU, status(eu=DOWN, us=DOWN), ["eu"]),
+        (
+            replace(WWW, chain=(Tiers((("eu",), ("us", "ap"))), Nearest())),
+            status(eu=DOWN, us=DOWN),
+            ["www@eu"],
+        ),
+    ],
+)
+def test_a_standby_that_misses_its_turn_is_held(service, seen, targets):
+    """Otherwise it would take the clients from the next standby when it recovers."""
+    serving = after_all_were_up(service)
+    assert observe(serving, seen, service=service) == targets
+    assert observe(serving, seen, service=service) == []
+
+
 def test_a_primary_that_was_never_up_is_held_when_its_clients_go_elsewhere():
     serving = ServingRegions()
     serving.begin(WWW)
@@ -136,7 +159,8 @@ def test_after_a_failure_of_all_the_one_that_served_last_has_some_time_to_return
     observe(serving, status(eu=DOWN, us=DOWN, ap=DOWN), now=100)
     assert observe(serving, status(eu=DOWN, us=DOWN), now=99 + RETURN_TOGETHER_S) == []
     assert serving.last_resort == {"www": ("us",)}
-    assert observe(serving, status(eu=DOWN, us=DOWN), now=100 + RETURN_TOGETHER_S) == ["www@us"]
+    seen = replace(status(eu=DOWN, us=DOWN), held={"www": ("eu",)})
+    assert observe(serving, seen, now=100 + RETURN_TOGETHER_S) == ["www@us"]
     assert serving.last_resort == {}
 
 
@@ -159,6 +183,35 @@ def test_a_region_that_drains_by_itself_waits_unless_an_override_explains_it_soo
 def test_only_regions_with_a_manual_failback_wait_in_the_order_of_their_drains():
     assert held_regions({"www": WWW}, drains("us", "www@eu")) == {"www": ("us", "eu")}
     assert held_regions({"www": ONLY_EU}, drains("us", "eu", action="drain")) == {"www": ("eu",)}
+
+
+@pytest.mark.parametrize(
+    ("commands", "held"),
+    [
+        ("eu=weight:0", ("eu",)),
+        ("us=weight:0", None),
+        ("eu=drain us=weight:0", ("eu", "us")),
+        ("www@eu=hold www@us=weight:0", ("eu", "us")),
+        ("eu=weight:0 us=weight:0", ("eu", "us")),
+        ("eu=drain ap=weight:0", ("eu",)),
+        ("us=weight:0 eu=drain", ("eu",)),
+        ("us=weight:0 eu=drain ap=weight:0", ("eu", "ap")),
+        ("eu=drain us=weight:0 eu=auto", None),
+        ("*=weight:0", ("eu",)),
+    ],
+)
+def test_the_weight_0_holds_a_region_that_had_the_clients(commands, held):
+    overrides = Overrides("edge-1")
+    for command in commands.split():
+        set_override(overrides, *command.split("="))
+    assert held_regions({"www": WWW}, overrides.active(1)).get("www") == held
+
+
+def test_no_old_session_returns_to_a_standby_that_is_passed_over_for_its_weight():
+    weightless = RegionStatus(State.UP, traffic_weight=TrafficWeight(Factor(0.0)))
+    seen = replace(status(us=weightless), held={"www": ("eu",)})
+    assert standbys_of(WWW, seen) == {"us"}
+    assert standbys_of(WWW, replace(status(us=weightless, ap=DOWN), held=seen.held)) == set()
 
 
 # Whether the whole cluster waits
