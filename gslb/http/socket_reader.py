@@ -34,6 +34,7 @@ UNREAD_S = 60.0  # how long it waits for a peer that reads none of its last data
 # Of `struct tcp_info`: the state, last_data_sent, last_data_recv, last_ack_recv and bytes_received.
 _TCP_INFO = struct.Struct("=B43xI4xII68xQ")
 _TCP_CLOSE = 7
+_TCP_PATH_INFO = struct.Struct("=24xI28xI8xI76xI")  # unacked, last_ack_recv, rtt and min_rtt
 
 log = logging.getLogger("gslb.limits")
 
@@ -95,6 +96,24 @@ def arrivals(transport: asyncio.Transport) -> TcpArrivals | None:
                 segment_age_s = None if is_unknown else segment_ms / 1000
                 return TcpArrivals(data_ms / 1000, segment_age_s, size_bytes)
     return None
+
+
+class TcpPath(NamedTuple):
+    """What the kernel knows of the peer's host, however busy the programs at both ends are."""
+
+    round_trip_s: float = 0.0  # the shortest so far
+    silent_s: float = 0.0  # since its last acknowledgement; 0 unless a packet awaits one
+
+
+def tcp_path(transport: asyncio.Transport) -> TcpPath:
+    """Return the state of a TCP connection's path; zeros if it is closed, or on a Unix socket."""
+    if sys.platform == "linux" and (sock := open_socket(transport)) is not None:
+        with contextlib.suppress(OSError, struct.error):
+            info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_PATH_INFO.size)
+            in_flight, ack_ms, smoothed_us, min_us = _TCP_PATH_INFO.unpack(info)
+            # Until the first measurement, the smoothed time is 0, and the minimum is huge.
+            return TcpPath(min(smoothed_us, min_us) / 1e6, ack_ms / 1000 if in_flight else 0.0)
+    return TcpPath()
 
 
 def unacknowledged_bytes(transport: asyncio.Transport) -> int:

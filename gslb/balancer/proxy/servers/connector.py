@@ -38,7 +38,7 @@ from gslb.errors import HttpError
 from gslb.http.listeners.tls_handshake import TlsHandshake
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
 from gslb.http.scheduler import Task, get_scheduler
-from gslb.http.socket_reader import closed_by_peer
+from gslb.http.socket_reader import closed_by_peer, tcp_path
 from gslb.http.tls.contexts import HTTP, HTTP2, client_contexts, tls_reason
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import Balancer, BuiltinLimit, Server, ServerTls
@@ -199,6 +199,8 @@ class Connector:
             )
             timing.slow_connect_s = max(threshold_min_s, 2 * dial.silent_s())
             dial.succeeded()
+            if connections.closes_surplus:
+                upstream.round_trip_s = tcp_path(upstream.transport).round_trip_s
             # The handshakes of TLS and HTTP/2 already show that a server is there.
             if connections.may_be_gone and connections.tls is None and not connections.http2:
                 await asyncio.sleep(RELAY_CLOSE_S + dial.round_trip_s())
@@ -501,9 +503,12 @@ class _Dial:
         return max(0.0, self.waited_s()) % SYN_RETRANSMISSION_S
 
     def succeeded(self) -> None:
-        """Record the times of a completed TLS handshake, which `silent_s` uses."""
+        """Record the times of a completed TLS handshake, for `silent_s` and for the sweep."""
         if self.connections.tls is not None:
-            self.timing.handshakes.append((self._started_at, self._runtime.clock()))
+            timing = self.timing
+            quickest_s = timing.quickest_handshake_s if timing.handshakes else math.inf
+            timing.quickest_handshake_s = min(quickest_s, self.waited_s())
+            timing.handshakes.append((self._started_at, self._runtime.clock()))
 
     def waited_s(self) -> float:
         """Return how long the attempt has waited for the server."""

@@ -79,6 +79,9 @@ IDLE_TIMEOUT_S = 60.0  # the default of `connections.idle_timeout`
 # it. Instead, all idle connections but the most recent one are closed after this time. A steady load
 # needs its connections sooner. Their times are those of the sweeps, so this means the second sweep.
 SURPLUS_IDLE_S = 0.4
+# A connection to a distant server is expensive, so it stays for this many times what it takes to
+# open one: 10 s at a distance of 100 ms. Within a data centre, that is less than SURPLUS_IDLE_S.
+SURPLUS_IDLE_CONNECTS = 100
 
 # An idle connection is closed this long before the timeout that its server has announced. The margin
 # covers a round trip of 400 ms, and the 250 ms until the next sweep.
@@ -271,6 +274,8 @@ class ServerConnections:
         http2_missing_until: When to try HTTP/2 again, if it is optional and the server lacks it.
         streams_max: The server's limit of concurrent streams per connection; 0 if unknown.
         handshakes: The start and end times of the most recent TLS handshakes.
+        quickest_handshake_s: The shortest time to connect with TLS so far, or 0. It also shows the
+            distance behind a local tunnel. Longer times may only mean that the server was full.
         slow_connect_s: How long a request waits for a connection before it tries another server.
         may_be_gone: The last connect has failed, or the server has since dropped a request. See
             `RELAY_CLOSE_S` in connector.py.
@@ -299,6 +304,7 @@ class ServerConnections:
         "private",
         "protocol",
         "proxy_protocol",
+        "quickest_handshake_s",
         "reports",
         "retired",
         "rule",
@@ -358,6 +364,7 @@ class ServerConnections:
 
         # Timing, which adapts to how the server has behaved recently.
         self.handshakes: deque[tuple[float, float]] = deque(maxlen=HANDSHAKES_KEPT)
+        self.quickest_handshake_s = 0.0
         self.slow_connect_s = rule.slow_s
         self.may_be_gone = False
         self.unsafe_until = 0.0
@@ -455,10 +462,13 @@ class ServerConnections:
         server, like gunicorn, has a worker waiting for that request, which serves nobody else. For
         those that a peak has left, see SURPLUS_IDLE_S.
         """
+        handshake_s = (self.parent or self).quickest_handshake_s
         # Check all of them, because their timeouts may differ.
         for upstream in tuple(self.idle):
             is_due = upstream.idle_until < now or (upstream.fresh and self.may_be_synchronous)
-            is_surplus = self.closes_surplus and now - upstream.idle_since > SURPLUS_IDLE_S
+            connect_s = max(handshake_s, upstream.round_trip_s)
+            surplus_s = max(SURPLUS_IDLE_S, SURPLUS_IDLE_CONNECTS * connect_s)
+            is_surplus = self.closes_surplus and now - upstream.idle_since > surplus_s
             # A request may have taken it since the sweep began.
             if is_due and upstream in self.idle:
                 upstream.abort()
@@ -498,6 +508,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         may_close_early: Whether the server may close it before that timeout, without notice.
         idle_until: When the connection is closed if it stays idle.
         keep_until: The end of the connection's lifetime, or PRIVATE.
+        round_trip_s: Its own, because the server's name may lead to another address each time.
     """
 
     __slots__ = (
@@ -520,6 +531,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         "request",
         "response_begun",
         "reusable",
+        "round_trip_s",
         "status_line",
         "write_paused",
     )
@@ -553,6 +565,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.may_close_early = not (rule.idle_timeout_s or rule.between_sites or connections.http2)
         self.idle_until = 0.0
         self.keep_until = math.inf
+        self.round_trip_s = 0.0
         self._intercepted: _InterceptedResponse  # only in the phase INTERCEPTED
 
     @property

@@ -11,7 +11,8 @@ import pytest
 
 from gslb.balancer.proxy.proxy import SWEEP_INTERVAL_S
 from gslb.common.distance import ROUND_TRIP_MAX_S
-from gslb.model import Buffers, Connections, Status, World
+from gslb.http.socket_reader import TcpPath
+from gslb.model import Buffers, Connections, ServerTls, Status, World
 from tests.support.clocks.async_wait import until
 from tests.support.http.http2_server import serving
 from tests.support.proxy.proxy_harness import OK, one_response, plan_of, pool_of, read_head
@@ -243,6 +244,54 @@ async def test_a_server_that_answers_early_gets_the_rest_of_the_body(start, back
     may_read.set()
     await until(lambda: server.bodies)
     assert len(server.bodies[0]) == size_bytes
+
+
+def idle_after(running, idle_s: float) -> int:
+    """Return how many connections are left when the first has been idle for this long."""
+    idle = running.proxy.pools["web"].connections["web-1"].idle
+    sweep_at(running.proxy, idle[0].idle_since + idle_s)
+    return len(idle)
+
+
+@pytest.mark.parametrize(
+    ("timing_out", "idle_s", "kept"), [({}, 9.9, 3), ({}, 10.1, 1), ({"web/web-1": True}, 0.5, 0)]
+)
+async def test_the_surplus_connections_to_a_distant_server_stay_longer(
+    start, backend, monkeypatch, timing_out, idle_s, kept
+):
+    monkeypatch.setattr("gslb.balancer.proxy.servers.connector.tcp_path", lambda _: TcpPath(0.1))
+    server = await backend()
+    running = await start(plan_of(pool_with([server])))
+    sweep_at(running.proxy, running.proxy.runtime.now)
+    await fill_idle(running, server, 3)
+    running.proxy.swap(World(running.plan, Status(timing_out=timing_out)))
+    assert idle_after(running, idle_s) == kept
+
+
+@pytest.mark.parametrize(
+    ("handshakes_s", "kept"), [((0.1, 0.1), 3), ((0.1, 0.0), 1), ((0.0, 0.1), 1)], ids=str
+)
+async def test_only_the_quickest_handshake_shows_the_distance(
+    start, backend, context, monkeypatch, handshakes_s, kept
+):
+    """A server that is full is slow to accept, too, and needs its connections back."""
+    server = await backend(tls=context)
+    running = await start(plan_of(replace(pool_with([server]), tls=ServerTls(verify=False))))
+    runtime = running.proxy.runtime
+    sweep_at(running.proxy, runtime.now)
+
+    durations_s = iter(handshakes_s)
+
+    def take_time(*_):
+        done_at = runtime.clock() + next(durations_s, 0.1)
+        runtime.clock = lambda: done_at
+
+    monkeypatch.setattr(context, "sni_callback", take_time)
+    for _ in handshakes_s:
+        assert await status_of(running, GET) == 200
+        running.proxy.pools["web"].connections["web-1"].close_idle()
+    await fill_idle(running, server, 3)
+    assert idle_after(running, 5) == kept
 
 
 async def test_the_surplus_connections_to_a_region_are_kept(start, backend):
