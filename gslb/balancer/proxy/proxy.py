@@ -157,7 +157,7 @@ class Proxy:
         self.lookups = SessionLookups(runtime, self._stick_tables, control.look_up_sessions)
         self.reporter = OutcomeReporter(runtime.loop, clock, control.send_outcomes)
         self.report_failures: Callable[[FailureCounts], object] = control.send_failures
-        self.connector = Connector(runtime, self._close_idle)
+        self.connector = Connector(runtime, self._close_idle, len(others) + 1)
         self.connector.certify(keys or TlsSecrets())
         self.failover = RegionFailover(runtime)
         self._tunnel_drain = TunnelDrain()

@@ -78,10 +78,12 @@ class Connector:
     Args:
         runtime: The shared state of the worker's proxy.
         close_idle: Closes all idle connections. It is called when no file descriptor is free.
+        workers: How many workers share the node's local ports.
     """
 
-    def __init__(self, runtime: Runtime, close_idle: Callable[[], None]) -> None:
+    def __init__(self, runtime: Runtime, close_idle: Callable[[], None], workers: int) -> None:
         self._runtime = runtime
+        self._workers = workers
         self._tasks: set[asyncio.Task[None]] = set()
         self._secrets = TlsSecrets()
         # These are the contexts of the current Plan, by their protocol in ALPN.
@@ -199,7 +201,8 @@ class Connector:
             )
             timing.slow_connect_s = max(threshold_min_s, 2 * dial.silent_s())
             dial.succeeded()
-            if connections.closes_surplus:
+            if not connections.http2:  # a stream has no socket of its own
+                timing.count_port(runtime.now, self._workers)
                 upstream.round_trip_s = tcp_path(upstream.transport).round_trip_s
             # The handshakes of TLS and HTTP/2 already show that a server is there.
             if connections.may_be_gone and connections.tls is None and not connections.http2:

@@ -83,6 +83,12 @@ SURPLUS_IDLE_S = 0.4
 # open one: 10 s at a distance of 100 ms. Within a data centre, that is less than SURPLUS_IDLE_S.
 SURPLUS_IDLE_CONNECTS = 100
 
+# A connection that we close with a FIN keeps its port in TIME_WAIT, and Linux has 28,232 ports for each
+# server. A node may open a quarter as many in that time, since two periods of counting may overlap,
+# and the search for a free port slows down when half are taken.
+TIME_WAIT_S = 60.0
+PORTS_MAX = 7_000
+
 # An idle connection is closed this long before the timeout that its server has announced. The margin
 # covers a round trip of 400 ms, and the 250 ms until the next sweep.
 KEEP_ALIVE_MARGIN_S = 1.0
@@ -274,6 +280,7 @@ class ServerConnections:
         http2_missing_until: When to try HTTP/2 again, if it is optional and the server lacks it.
         streams_max: The server's limit of concurrent streams per connection; 0 if unknown.
         handshakes: The start and end times of the most recent TLS handshakes.
+        ports_used: About how many connections the whole node has opened lately.
         quickest_handshake_s: The shortest time to connect with TLS so far, or 0. It also shows the
             distance behind a local tunnel. Longer times may only mean that the server was full.
         slow_connect_s: How long a request waits for a connection before it tries another server.
@@ -284,6 +291,7 @@ class ServerConnections:
     """
 
     __slots__ = (
+        "_ports_counted_until",
         "_wakeups",
         "addresses",
         "alternative",
@@ -301,6 +309,7 @@ class ServerConnections:
         "open",
         "parent",
         "port",
+        "ports_used",
         "private",
         "protocol",
         "proxy_protocol",
@@ -354,6 +363,8 @@ class ServerConnections:
         self.open = 0
         self.waiting: OrderedDict[ConnectionWaiter, int] = OrderedDict()
         self._wakeups = 0  # the calls of `_serve_waiting` that are in the run queue
+        self.ports_used = 0
+        self._ports_counted_until = 0.0
         self.retired = False
         self.last_contexts: Mapping[str, ssl.SSLContext] = {}
 
@@ -384,6 +395,13 @@ class ServerConnections:
     def request_dropped(self) -> None:
         """Note that the server has closed a connection instead of responding."""
         self.may_be_gone = True
+
+    def count_port(self, now: float, workers: int) -> None:
+        """Count a new connection, and assume that each of the node's workers opens as many."""
+        if now >= self._ports_counted_until:
+            self._ports_counted_until = now + TIME_WAIT_S
+            self.ports_used = 0
+        self.ports_used += workers
 
     def close_idle(self) -> None:
         """Close the idle connections that any client may use."""
@@ -665,17 +683,24 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.transport.abort()
 
     def close_early(self) -> None:
-        """Close an idle connection that may soon be replaced, with a reset.
+        """Close an idle connection that may soon be replaced.
 
-        After a FIN, its port would stay in TIME_WAIT for a minute, so bursts that need 500 new
-        connections a second would use up all ports.
+        Bursts that need 500 new connections a second would use up all ports. A reset frees the port
+        at once, but many servers log it as an error, so it is used only beyond PORTS_MAX.
         """
         # A server may answer before it has read the body. Closing would discard the part in our
         # buffer, and a reset also that in the kernel.
         if self.transport.get_write_buffer_size():
             return
-        if not self.connections.http2 and not unacknowledged_bytes(self.transport):
-            set_socket_option(self.transport, socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
+        connections = self.connections.parent or self.connections
+        if connections.ports_used > PORTS_MAX and not unacknowledged_bytes(self.transport):
+            self.reset()
+        else:
+            self.abort()
+
+    def reset(self) -> None:
+        """Like `abort`, but also discard what the kernel has yet to deliver."""
+        set_socket_option(self.transport, socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
         self.abort()
 
     def half_close(self, protocol: asyncio.Protocol) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import resource
 from dataclasses import replace
@@ -203,12 +204,19 @@ async def test_an_unused_connection_is_kept_if_it_blocks_no_worker(start, backen
 
 
 @pytest.mark.parametrize("timing_out", [{}, {"web/web-1": True}], ids=["surplus", "timing out"])
-async def test_a_connection_that_is_closed_early_leaves_no_port_in_time_wait(
-    start, backend, timing_out
+@pytest.mark.parametrize(
+    ("earlier", "pause_s", "is_reset"), [(1, 1, False), (2, 1, True), (2, 61, False)]
+)
+async def test_a_connection_is_closed_early_with_a_reset_only_if_ports_could_run_out(
+    start, backend, monkeypatch, timing_out, earlier, pause_s, is_reset
 ):
+    monkeypatch.setattr("gslb.balancer.proxy.servers.upstream.PORTS_MAX", 3)
     server = await backend()
     running = await start(plan_of(pool_with([server])))
     sweep_at(running.proxy, running.proxy.runtime.now)
+    await fill_idle(running, server, earlier)
+    running.proxy.pools["web"].connections["web-1"].close_idle()
+    sweep_at(running.proxy, running.proxy.runtime.now + pause_s)
     await fill_idle(running, server, 2)
     oldest = running.proxy.pools["web"].connections["web-1"].idle[0]
     address = oldest.transport.get_extra_info("sockname")
@@ -216,7 +224,7 @@ async def test_a_connection_that_is_closed_early_leaves_no_port_in_time_wait(
 
     running.proxy.swap(World(running.plan, Status(timing_out=timing_out)))
     sweep_at(running.proxy, running.proxy.runtime.now + 2 * SWEEP_INTERVAL_S)
-    with pytest.raises(ConnectionResetError):
+    with pytest.raises(ConnectionResetError) if is_reset else contextlib.nullcontext():
         await peer.wait_closed()
 
 
@@ -268,9 +276,7 @@ async def test_the_surplus_connections_to_a_distant_server_stay_longer(
     assert idle_after(running, idle_s) == kept
 
 
-@pytest.mark.parametrize(
-    ("handshakes_s", "kept"), [((0.1, 0.1), 3), ((0.1, 0.0), 1), ((0.0, 0.1), 1)], ids=str
-)
+@pytest.mark.parametrize(("handshakes_s", "kept"), [((1, 1), 3), ((1, 0), 1), ((0, 1), 1)], ids=str)
 async def test_only_the_quickest_handshake_shows_the_distance(
     start, backend, context, monkeypatch, handshakes_s, kept
 ):
@@ -283,7 +289,7 @@ async def test_only_the_quickest_handshake_shows_the_distance(
     durations_s = iter(handshakes_s)
 
     def take_time(*_):
-        done_at = runtime.clock() + next(durations_s, 0.1)
+        done_at = runtime.clock() + next(durations_s, 1)
         runtime.clock = lambda: done_at
 
     monkeypatch.setattr(context, "sni_callback", take_time)
@@ -291,7 +297,7 @@ async def test_only_the_quickest_handshake_shows_the_distance(
         assert await status_of(running, GET) == 200
         running.proxy.pools["web"].connections["web-1"].close_idle()
     await fill_idle(running, server, 3)
-    assert idle_after(running, 5) == kept
+    assert idle_after(running, 0.5) == kept
 
 
 async def test_the_surplus_connections_to_a_region_are_kept(start, backend):
