@@ -10,6 +10,9 @@ from collections.abc import Callable, Sequence
 
 from gslb.common.telemetry import Cells
 
+# Servers that use 90 % of their limit need this many times the length of a wait to catch up.
+CATCH_UP_FACTOR = 10
+
 
 class ConcurrencyLimiter:
     """Limits how many requests run at the same time.
@@ -24,7 +27,16 @@ class ConcurrencyLimiter:
         others: The shared memory of the other workers.
     """
 
-    __slots__ = ("_cell", "_cells", "_on_leave", "_other_workers", "limit_max", "name")
+    __slots__ = (
+        "_backlog_s",
+        "_catch_up_until",
+        "_cell",
+        "_cells",
+        "_on_leave",
+        "_other_workers",
+        "limit_max",
+        "name",
+    )
 
     def __init__(
         self, name: str, limit_max: int, cells: Cells, cell: int, others: Sequence[Cells] = ()
@@ -35,6 +47,8 @@ class ConcurrencyLimiter:
         self._other_workers = others
         self._on_leave: set[Callable[[], None]] = set()
         self.limit_max = limit_max
+        self._backlog_s = 0.0
+        self._catch_up_until = 0.0
 
     def retire(self) -> None:
         """Count the last requests of a removed limit in private, since its cell may be reused."""
@@ -55,6 +69,24 @@ class ConcurrencyLimiter:
     def call_on_leave(self, callback: Callable[[], None]) -> None:
         """Call this once, when the next request of this worker ends."""
         self._on_leave.add(callback)
+
+    def backlog_arrived(self, waited_s: float, now: float) -> None:
+        """Note a request that finds no room after it has waited for a primary or a restart."""
+        if now + CATCH_UP_FACTOR * waited_s > self._catch_up_until:
+            self._catch_up_until = now + CATCH_UP_FACTOR * waited_s
+            self._backlog_s = waited_s
+
+    def new_request_timeout_s(self, now: float) -> float:
+        """How long a new request may wait for room: 0, unless a backlog may have taken it.
+
+        A backlog that shrinks takes less time than it took to build up. The factor allows for
+        workers that don't take turns evenly.
+        """
+        return 2 * self._backlog_s if now < self._catch_up_until else 0.0
+
+    def wait_timed_out(self) -> None:
+        """Refuse new requests at once again: the servers aren't catching up."""
+        self._catch_up_until = 0.0
 
     def enter(self) -> bool:
         """Admit a request if there is room. If it is admitted, call `leave` when it ends."""

@@ -283,27 +283,38 @@ class Limiter:
         return self._refuse(limiter.name, Refusal(503, "concurrency_limited", _RETRY_AFTER_FIELD))
 
     def _wait_for_room(self, limiter: ConcurrencyLimiter, exchange: HttpExchange) -> Wait | None:
-        """Let a request that was parked wait for its turn, for as long as it would wait for a server.
+        """Let a request wait for its turn, if it was parked or arrives behind those that were.
 
-        Such requests resume in a burst that we have caused, so they are not refused. A request that
-        ends in another worker wakes nobody here: the proxy's sweep finds its place.
+        Parked requests resume in a burst that we have caused, so nobody is refused because of it. A
+        request that ends in another worker wakes nobody here: the proxy's sweep finds its place.
         """
         history = exchange.placement.history
         pool = exchange.pool
-        if pool is None or not (history.has_passed_limits or exchange.has_waited_elsewhere):
+        if not exchange.route.config.pools:
             return None
         clock = self.runtime.clock
         now = clock()
-        waited_s = now - history.wait.began if history.wait else 0.0
-        timeout_s = (pool.state.pool.queue or Queue()).timeout_s
-        deadline = exchange.limit_awaited(now + waited_s + timeout_s)
+        if history.has_passed_limits or exchange.has_waited_elsewhere:
+            waited_s = now - history.wait.began if history.wait else 0.0
+            if exchange.limit_deadline is None:  # or it may have waited only for a limit
+                limiter.backlog_arrived(waited_s, now)
+            timeout_s = waited_s + (pool.state.pool.queue or Queue()).timeout_s
+        elif (timeout_s := limiter.new_request_timeout_s(now)) and pool.can_park:
+            exchange.stopped_by(limiter)
+        else:
+            return None
+
+        deadline = exchange.limit_awaited(now + timeout_s)
+        if now >= deadline:
+            limiter.wait_timed_out()
+            return None
 
         def is_held() -> bool:
             limiter.call_on_leave(pool.resume_parked_soon)
             return limiter.is_full and clock() < deadline
 
         limiter.call_on_leave(pool.resume_parked_soon)
-        return Wait(is_held) if now < deadline else None
+        return Wait(is_held)
 
     def _is_exempt(self, name: str, client: Address) -> bool:
         return name in self.exempt and not client.is_unspecified and client in self.exempt[name]

@@ -248,6 +248,9 @@ class RequestPlacement(NamedTuple):
             history = history._replace(has_passed_limits=True)
         return RequestPlacement(PARKED, history)
 
+    def limits_resumed(self) -> RequestPlacement:
+        return self._replace(history=self.history._replace(has_passed_limits=False))
+
     def resumed(self) -> RequestPlacement:
         return RequestPlacement(HERE, self.history)
 

@@ -441,13 +441,70 @@ async def test_the_wait_for_a_concurrency_limit_has_a_timeout(regions):
     first, second = [await east.queue() for _ in range(2)]
     await east.advance(10)
     east.sees("east")
-    assert await east.send() == "concurrency_limited"  # it hasn't waited
     await east.advance(14)
     assert east.waiting == 1
     await east.advance(2)
     assert await second == "concurrency_limited"
     east.answer()
     assert await first == 200
+
+
+async def with_backlog(regions, **settings):
+    """Return a region and two requests that have waited for 2 s. The first is at the server."""
+    east, _ = await regions(stay_silent, **settings)
+    east.pause()
+    backlog = [await east.queue() for _ in range(2)]
+    await east.advance(2)
+    east.sees("east")
+    await until(lambda: east.paths)
+    return east, backlog
+
+
+async def answer_one_at_a_time(site, count):
+    for number in range(count):
+        await until(lambda number=number: site.paths[number:])
+        assert len(site.paths) == number + 1
+        site.answer()
+
+
+async def test_a_new_request_waits_behind_the_backlog_at_a_concurrency_limit(regions):
+    east, backlog = await with_backlog(regions, pool={"limits": ["one"]}, limits=ONE_AT_A_TIME)
+    new = await east.queue("/new")
+    await east.advance(3)
+    await answer_one_at_a_time(east, 3)
+    assert await asyncio.gather(*backlog, new) == [200] * 3
+    assert east.paths[-1] == "/new"
+
+
+@pytest.mark.parametrize("end", ["a timeout", "ten times the wait"])
+async def test_overload_does_not_turn_a_concurrency_limit_into_a_queue(regions, end):
+    east, backlog = await with_backlog(regions, pool={"limits": ["one"]}, limits=ONE_AT_A_TIME)
+    await east.advance(1 if end == "a timeout" else 19)
+    new = await east.queue()
+    await east.advance(5 if end == "a timeout" else 2)
+    if end == "a timeout":
+        assert await new == "concurrency_limited"
+    assert await east.send() == "concurrency_limited"
+    await answer_one_at_a_time(east, 2 if new.done() else 3)
+    await asyncio.gather(*backlog, new)
+
+
+async def test_each_rate_limit_counts_a_request_behind_the_backlog_once(regions):
+    """The limit of another route is checked after the concurrency limit, and the route's before."""
+    limits = ONE_AT_A_TIME | {
+        "own": {"rate": "4/h", "burst": 4},
+        "login": {"rate": "1/h", "burst": 1},
+    }
+    routes = [
+        {"match": {"path": "/login"}, "pool": "web", "limits": ["login"]},
+        {"match": {}, "pool": "web", "limits": ["own", "one"]},
+    ]
+    east, backlog = await with_backlog(regions, limits=limits, routes=routes)
+    new = [await east.queue("/LOGIN") for _ in range(2)]
+    await answer_one_at_a_time(east, 3)
+    await until(lambda: new[1].done() or east.paths[3:])
+    east.answer()
+    assert await asyncio.gather(*backlog, *new) == [200, 200, 200, "rate_limited"]
 
 
 async def test_a_request_waits_on_if_a_reload_renames_its_pool(regions):
