@@ -31,6 +31,8 @@ def keep_slot_if_running(request: UpstreamRequest, *, is_stream: bool) -> None:
         return
     if upstream.connections.http2 or upstream.connections.tls or upstream.transport.is_closing():
         return
+    if request.has_stuck_write:
+        return
 
     deadline = request.deadline
     if total_s := request.deadlines.timeouts.total_s:

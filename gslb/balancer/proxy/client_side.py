@@ -199,6 +199,10 @@ class ClientSide(HttpConnection):
     def wants_write(self) -> bool:
         """Whether the current request, a write, may be sent to a server now: see departure.py."""
 
+    @abstractmethod
+    def may_repeat_write(self) -> bool:
+        """Whether the client awaits the response to its write, or did until it gave up."""
+
     def waits_for_client(self) -> bool:
         """Whether the request is waiting for the client to send more of its body.
 

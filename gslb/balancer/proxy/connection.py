@@ -439,6 +439,9 @@ class Connection(ClientSide):
         self._poll_close()
         return self._allows_write()
 
+    def may_repeat_write(self) -> bool:
+        return self._departure.may_repeat_write
+
     def _allows_write(self) -> bool:
         # A client that pipelines often half-closes after its last request, and then reads all its
         # responses. If it has really left, its host resets the connection at the first of them.
@@ -531,8 +534,8 @@ class Connection(ClientSide):
         if request.method in SAFE_METHODS:
             return has_given_up and request.phase == QUEUED
         if request.phase == WAITING:
-            # The other node may not have sent it to a server yet. Only our close can stop that.
-            return has_given_up and self._is_forwarded()
+            # The other node, or our kernel, may not have delivered it yet. Only our close stops that.
+            return has_given_up and (self._is_forwarded() or request.has_stuck_write)
         return request.phase != STREAMING and not self._allows_write()
 
     def _drop(self) -> None:

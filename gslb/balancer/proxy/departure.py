@@ -8,7 +8,8 @@ Only the time between the request's last byte and the close tells them apart. Bo
 way, so the distance doesn't change that time. But the worker may read either of them late, because
 it is busy or has paused the socket. So the times are the kernel's, wherever it has them.
 
-`UpstreamRequest.send` asks before each write's first byte (rule 35 of ARCHITECTURE.md).
+`UpstreamRequest.send` asks before each write's first byte (rule 35 of ARCHITECTURE.md), and
+`UpstreamRequest.has_stuck_write` takes back one that a silent host hasn't acknowledged.
 """
 
 from __future__ import annotations
@@ -46,6 +47,11 @@ class Departure:
     def allows_write(self, now: float) -> bool:
         """Whether a write of this client may still be sent to a server."""
         return not self.has_given_up and now < self.closed_at + DELIVERY_S
+
+    @property
+    def may_repeat_write(self) -> bool:
+        """False only for a client that has closed without waiting: it never learns of a failure."""
+        return self.has_given_up or self.closed_at == math.inf
 
     def is_closed(self, socket: ClientSocket) -> bool:
         """Ask the kernel whether the client has closed the socket, which may be unread."""

@@ -589,9 +589,16 @@ GUARDS = [
     Guard(
         35,
         "gslb/balancer/proxy/connection.py",
-        "return has_given_up and self._is_forwarded()",
-        "return False",
+        "self._is_forwarded() or request.has_stuck_write",
+        "request.has_stuck_write",
         "tests/integration/balancer/proxy/test_proxy_abandoned_writes.py -k gives_up",
+    ),
+    Guard(
+        35,
+        "gslb/balancer/proxy/servers/upstream_request.py",
+        "if self.has_stuck_write:",
+        "if False:",
+        "tests/integration/balancer/proxy/test_proxy_abandoned_writes.py -k silent_host",
     ),
 ]
 

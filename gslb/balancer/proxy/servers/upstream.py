@@ -591,6 +591,11 @@ class Upstream(SocketReader, asyncio.Protocol):
         """When an idle connection became idle. It is derived, to save time on the hot path."""
         return self.idle_until - self.idle_timeout_s
 
+    @property
+    def owns_socket(self) -> bool:
+        """Whether a `reset` would end no other request."""
+        return True
+
     # The connection
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:

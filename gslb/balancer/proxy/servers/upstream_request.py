@@ -52,11 +52,15 @@ from gslb.http.proxy_protocol import ConnectionAddresses
 from gslb.http.region_hop import MISDIRECTED
 from gslb.http.request_head import is_connection_login, method_overrides
 from gslb.http.response_head import ResponseHead, is_connection_challenge
+from gslb.http.socket_reader import tcp_path
 from gslb.model import BuiltinLimit, Server
 from gslb.model.balancing import DECLINED_STATUSES
 
 # A server that closes the connection after the client has paused for this long has not failed.
 LATE_BODY_S = 1.0
+
+# A host may delay an acknowledgement. Linux usually does so for 40 ms.
+ACK_DELAY_S = 0.1
 
 # The metrics take the first digit of a status as a byte.
 _INFORMATIONAL = ord("1")
@@ -79,6 +83,7 @@ class Downstream(Protocol):
     def resume_body(self, reason: int) -> None: ...
     def waits_for_client(self) -> bool: ...
     def wants_write(self) -> bool: ...
+    def may_repeat_write(self) -> bool: ...
     def report_timeout(self, limit: BuiltinLimit) -> None: ...
     def abort(self, *, truncated: bool = False) -> None: ...
 
@@ -999,8 +1004,26 @@ class UpstreamRequest:
     def _drop_upstream(self) -> None:
         """Close the connection to the server, if the request has one."""
         if self.upstream is not None:
-            self.upstream.abort()
+            if self.has_stuck_write:
+                self.upstream.reset()
+            else:
+                self.upstream.abort()
             self.upstream = None
+
+    @property
+    def has_stuck_write(self) -> bool:
+        """Whether a write that its client may repeat is in our send queue, and its host is silent.
+
+        After an ordinary close, the kernel would go on retransmitting it for minutes (rule 35). A
+        server that merely reads slowly acknowledges each packet, and gets the rest.
+        """
+        upstream = self.upstream
+        if self.method in SAFE_METHODS or self.phase != WAITING or upstream is None:
+            return False
+        path = tcp_path(upstream.transport)
+        sent_s = self.runtime.clock() - max(self.tried_at, self.connected_at, self._body_at)
+        is_silent = min(path.silent_s, sent_s) > path.round_trip_s + ACK_DELAY_S
+        return is_silent and upstream.owns_socket and self._downstream.may_repeat_write()
 
     def blamed(self, reason: str) -> str:
         """Return `reason` if the server is to blame for it, and "" if the client may be."""

@@ -5,9 +5,11 @@ Each test holds a write back in one way, lets its client close, and then frees t
 
 import asyncio
 import contextlib
+import ctypes
 import math
 import socket
 import ssl
+import struct
 import time
 from dataclasses import replace
 from functools import partial
@@ -19,12 +21,22 @@ from gslb.balancer.proxy.phases import CONNECTING, QUEUED
 from gslb.http.listeners.client_socket import RESET_ON_CLOSE
 from gslb.http.listeners.http_server import BUSY, DEFERRED
 from gslb.http.scheduler import get_scheduler
-from gslb.http.socket_reader import arrivals, closed_by_peer
-from gslb.model import Queue, Retries
+from gslb.http.socket_reader import arrivals, closed_by_peer, tcp_path, unacknowledged_bytes
+from gslb.model import Connections, Queue, Retries, ServerTls
 from tests.integration.balancer.proxy.frontdoor_cluster import WWW
 from tests.support.clocks.async_wait import until
 from tests.support.http.http2_client import Http2Client
-from tests.support.proxy.proxy_harness import OK, answer_ok, open_listener, plan_of, pool_of
+from tests.support.http.http2_server import serving
+from tests.support.proxy.proxy_harness import (
+    OK,
+    answer_ok,
+    open_listener,
+    parsed,
+    plan_of,
+    pool_of,
+    read_head,
+    talk,
+)
 from tests.support.proxy.region_failover_plans import region_plan
 from tests.support.tls.tls_client import TlsClient
 
@@ -349,3 +361,161 @@ async def test_an_http2_write_that_is_reset_at_once_is_not_sent(http2, backend, 
         client.h2.reset_stream(stream, 8)
         client.flush()
         assert await way.orders_after_unblocking() == 0
+
+
+# A kept connection to a host that has fallen silent
+
+SO_ATTACH_FILTER, SO_DETACH_FILTER = 26, 27
+# Classic BPF: load the segment's length, and drop it if that exceeds the longest header of TCP.
+DROP_DATA = struct.pack(
+    "HBBI" * 4, *(0x80, 0, 0, 0), *(0x25, 0, 1, 60), *(6, 0, 0, 0), *(6, 0, 0, 60)
+)
+GET = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
+
+
+class SilentHost:
+    """Drops the data on a server's only connection. A reset passes, so that its end shows at once."""
+
+    def __init__(self, server, running, calls):
+        self.server, self.running, self.calls = server, running, calls
+        [writer] = server.writers
+        self._sock = writer.get_extra_info("socket")
+        program = ctypes.create_string_buffer(DROP_DATA)
+        option = struct.pack("HP", 4, ctypes.addressof(program))
+        self._sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, option)
+
+    async def has_missed_write(self):
+        """Wait until both the kernel and the loop have seen a client's patience run out."""
+
+        def silent_s():
+            upstreams = (one.request.upstream for one in self.running.proxy.connections)
+            return max((tcp_path(one.transport).silent_s for one in upstreams if one), default=0)
+
+        await until(lambda: silent_s() >= PATIENCE_S)
+        await asyncio.sleep(PATIENCE_S)
+
+    @property
+    def orders(self):
+        in_calls = sum(call.fields[":path"] == "/order" for call in self.calls)
+        return in_calls + sum(b"/order" in head for head in self.server.heads)
+
+    async def orders_after_return(self):
+        if self.server.writers:
+            self._sock.setsockopt(socket.SOL_SOCKET, SO_DETACH_FILTER, 0)
+        await until(lambda: self.orders or not self.server.writers)
+        return self.orders
+
+
+@pytest.fixture
+async def silent_host(start, backend, context):
+    async def run(kind):
+        calls = []
+        handler = serving(calls=calls) if "http2" in kind else answer_ok
+        context.set_alpn_protocols(["h2"] if "http2" in kind else [])
+        server = await backend(handler, tls=context if "tls" in kind else None)
+        pool = replace(
+            pool_of([server], max_connections=5 if kind == "slots" else 0),
+            tls=ServerTls(verify=False) if "tls" in kind else None,
+            http2="http2" in kind,
+            connections=Connections(idle_timeout_s=600.0, between_sites=kind == "region"),
+        )
+        running = await start(plan_of(pool))
+        assert parsed(await talk(running.port, GET)).status == 200
+        await until(lambda: not running.proxy.connections)
+        return SilentHost(server, running, calls)
+
+    yield run
+    context.set_alpn_protocols([])
+
+
+KINDS = ["plain", "slots", "tls", "http2", "http2 tls", "region"]
+
+
+@pytest.mark.rule(35)
+@pytest.mark.parametrize(
+    ("kind", "how"),
+    [(kind, "fin") for kind in KINDS] + [("plain", "reset"), ("plain", "tls close_notify")],
+)
+async def test_a_silent_host_gets_no_write_whose_client_has_given_up(
+    kind, how, silent_host, connect
+):
+    host = await silent_host(kind)
+    client = await connect(host.running.proxy, how)
+    client.send(HEAD + BODY)
+    await host.has_missed_write()
+    await silence(host.running.proxy)
+    client.close()
+    await asyncio.sleep(0.1)  # much less than LEAVE_S
+    assert await host.orders_after_return() == 0
+
+
+async def test_a_silent_host_gets_no_write_that_has_timed_out(silent_host, connect):
+    host = await silent_host("plain")
+    client = await connect(host.running.proxy, "fin")
+    client.send(HEAD + BODY)
+    await host.has_missed_write()
+    [connection] = host.running.proxy.connections
+    connection.request.deadline = 0.0
+    reply = await asyncio.get_running_loop().sock_recv(client.sock, 4096)
+    assert reply.startswith(b"HTTP/1.1 504")
+    assert await host.orders_after_return() == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["plain", "tls", "http2"])
+async def test_a_silent_host_still_gets_the_write_of_a_client_that_does_not_wait(
+    kind, silent_host, connect
+):
+    host = await silent_host(kind)
+    (await connect(host.running.proxy, "fin")).close(HEAD + BODY)
+    await until(lambda: host.running.proxy.connections)
+    await until(lambda: not host.running.proxy.connections)
+    assert await host.orders_after_return() == 1
+
+
+async def test_a_client_that_gives_up_ends_no_other_stream(silent_host, connect):
+    host = await silent_host("http2")
+    other = asyncio.create_task(talk(host.running.port, GET))
+    await host.has_missed_write()
+    client = await connect(host.running.proxy, "fin")
+    client.send(HEAD + BODY)
+    await until(lambda: len(host.running.proxy.connections) == 2)
+    await until(
+        lambda: all(
+            arrivals(one.transport).data_age_s >= PATIENCE_S
+            for one in host.running.proxy.connections
+        )
+    )
+    client.close()
+    await until(lambda: len(host.running.proxy.connections) == 1)
+    await host.orders_after_return()
+    assert parsed(await other).status == 200
+    assert host.server.connections == 1
+
+
+async def test_a_server_that_reads_slowly_is_not_silent(start, backend, connect):
+    """Its client lingers, and so seems to have given up."""
+    body = bytes(400_000)
+    may_read = asyncio.Event()
+
+    async def reads_late(server, reader, _writer):
+        await read_head(reader)
+        await may_read.wait()
+        with contextlib.suppress(ConnectionError, asyncio.IncompleteReadError):
+            server.bodies.append(await reader.readexactly(len(body)))
+
+    server = await backend(reads_late)
+    server.server.sockets[0].setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+    proxy = (await start(plan_of(pool_of([server])))).proxy
+    client = await connect(proxy, "fin")
+    message = HEAD.replace(b": 5", b": %d" % len(body)) + body
+    await asyncio.get_running_loop().sock_sendall(client.sock, message)
+    await until(lambda: server.connections)
+    connection = await silence(proxy)
+    transport = connection.request.upstream.transport
+    await until(lambda: unacknowledged_bytes(transport) and not tcp_path(transport).silent_s)
+    client.close()
+    await asyncio.sleep(0.5)
+    may_read.set()
+    await until(lambda: not server.writers)
+    assert server.bodies == [body]

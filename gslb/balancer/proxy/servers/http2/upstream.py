@@ -40,6 +40,15 @@ class Http2Upstream(ReportingUpstream):
             request.call_ended(outcome, has_failed_late=is_late)
         super()._finish_response(request, extra)
 
+    @property
+    def owns_socket(self) -> bool:
+        return self.transport.connection.streams.keys() == {self.transport.stream}
+
+    def reset(self) -> None:
+        """End the whole connection: a RST_STREAM would only queue up behind the request."""
+        super().reset()
+        self.transport.connection.give_up(ConnectionAbortedError())
+
     def unread(self) -> bytes:
         """Return nothing: the data in the socket belongs to other streams."""
         return b""
