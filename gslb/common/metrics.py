@@ -460,6 +460,14 @@ _ALL = (
         exported=False,
     ),
     Metric(
+        "gslb_http_queue_parked_rank",
+        "gauge",
+        "The rank of the first parked request in a worker's queue; 0 if none.",
+        ("pool",),
+        each=_per_own_pool,
+        exported=False,
+    ),
+    Metric(
         "gslb_http_queue_lifo_age",
         "gauge",
         "The age below which a worker wants the newest queued request to go first, in µs.",

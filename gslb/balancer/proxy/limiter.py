@@ -286,7 +286,7 @@ class Limiter:
         """Let a request wait for its turn, if it was parked or arrives behind those that were.
 
         Parked requests resume in a burst that we have caused, so nobody is refused because of it. A
-        request that ends in another worker wakes nobody here: the proxy's sweep finds its place.
+        worker in which none wait wakes nobody when it has room again: the proxy's sweep finds that.
         """
         history = exchange.placement.history
         pool = exchange.pool

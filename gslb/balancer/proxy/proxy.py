@@ -432,6 +432,8 @@ class Proxy:
     def serve_queues(self) -> None:
         """Send waiting requests to servers that have free slots by now."""
         for pool in self.pools.values():
+            if pool.queue is not None and pool.queue.has_parked:
+                pool.resume_parked()
             if pool.queue is not None:
                 pool.queue.serve()
 

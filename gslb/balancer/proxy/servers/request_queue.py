@@ -139,6 +139,7 @@ class RequestQueue:
         self._most_cell: int | None = None
         self._common_rank_cell: int | None = None
         self._stream_rank_cell: int | None = None
+        self._parked_rank_cell: int | None = None
         self._lifo_cell: int | None = None
         self._server_cells = ServerCells("", {})
 
@@ -192,6 +193,7 @@ class RequestQueue:
         self._most_cell = counters.own("gslb_http_queue_largest_client", pool=name)
         self._common_rank_cell = counters.own("gslb_http_queue_rank", pool=name)
         self._stream_rank_cell = counters.own("gslb_http_queue_stream_rank", pool=name)
+        self._parked_rank_cell = counters.own("gslb_http_queue_parked_rank", pool=name)
         self._lifo_cell = counters.own("gslb_http_queue_lifo_age", pool=name)
         self._server_cells = ServerCells(name, counters.slots)
         for line in (_COMMON, _STREAMS, *self._lines):
@@ -204,6 +206,8 @@ class RequestQueue:
             self._inflight.set(self._size_cell, self.size)
         if self._most_cell is not None:
             self._inflight.set(self._most_cell, self._occupancy.most)
+        if self._parked_rank_cell is not None:
+            self._inflight.set(self._parked_rank_cell, self._parked_rank)
         if self._lifo_cell is not None:
             age_s = self._order.lifo_age_s(self._runtime.clock())
             self._inflight.set(self._lifo_cell, int(age_s * MICROSECONDS))
@@ -352,6 +356,20 @@ class RequestQueue:
         if not self._parked:
             self._parked_since = self._runtime.clock()
         self._parked.append(entry)
+        self._publish()
+        return True
+
+    @property
+    def _parked_rank(self) -> int:
+        return self._parked[0].queued_us if self._parked else 0
+
+    def wake_earlier_parked(self) -> bool:
+        """Wake the worker whose parked request is the oldest, unless that is ours. Return whether so."""
+        cell = self._parked_rank_cell
+        rank = self._inflight.least_other(cell) if cell is not None else 0
+        if not rank or 0 < self._parked_rank <= rank:
+            return False
+        self._wake_worker_with(cell, rank)
         return True
 
     def resume_parked(self, *, all_of_them: bool = False) -> int:

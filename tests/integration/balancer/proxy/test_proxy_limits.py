@@ -11,6 +11,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.balancer.limits import table
+from gslb.balancer.proxy.servers import pool as proxy_pool
 from gslb.model import (
     ConcurrencyLimit,
     Limits,
@@ -25,6 +26,7 @@ from gslb.model import (
 from tests.support.clocks.async_wait import until
 from tests.support.proxy.proxy_harness import (
     FAST,
+    OK,
     one_response,
     parsed,
     plan_of,
@@ -248,3 +250,43 @@ async def test_the_log_says_when_keys_are_evicted(start, backend, monkeypatch, c
     keys = [b"X-Key: %d\r\n" % number for number in range(table.WAYS + 1)]
     assert set(await statuses(running.port, *keys)) == {200}
     await until(lambda: "too many keys" in caplog.text)
+
+
+async def test_the_backlogs_of_two_workers_take_turns_under_a_concurrency_limit(
+    start, backend, monkeypatch
+):
+    monkeypatch.setattr(proxy_pool, "YIELD_S", 60.0)  # the other worker is never too late
+    may_answer = asyncio.Semaphore(0)
+
+    async def answers_when_told(server, reader, writer):
+        while True:
+            server.heads.append(await read_head(reader))
+            await may_answer.acquire()
+            writer.write(OK)
+
+    server = await backend(answers_when_told)
+    limits = Limits(concurrency={"one": ConcurrencyLimit("one", 1)}, for_all=("one",))
+    workers = [await start(plan_of(pool_of([server]), limits=limits)) for _ in range(2)]
+    for worker, other in (workers, workers[::-1]):
+        proxy = worker.proxy
+        proxy._timer.cancel()  # a sweep would take the room out of turn
+        proxy.pools["web"].inflight._others = (other.counters.cells,)
+        proxy.runtime.wake = lambda _, to=other.proxy: to.runtime.loop.call_soon(to.serve_queues)
+        proxy.limiter.concurrency["one"]._other_workers = (other.counters.cells,)
+        proxy.limiter.concurrency["one"].backlog_arrived(600.0, proxy.runtime.clock())
+
+    def arrived():
+        waiting = (one.count("gslb_http_queue_waiting", pool="web") for one in workers)
+        return len(server.heads) + sum(waiting)
+
+    requests = []
+    for number, index in enumerate((0, 1, 0, 1, 0)):
+        message = (GET % b"").replace(b"/", b"/%d" % number, 1)
+        requests.append(asyncio.create_task(talk(workers[index].port, message)))
+        await until(lambda: arrived() == len(requests))
+        await asyncio.sleep(0.01)  # so that each has its own time
+    for _ in requests:
+        may_answer.release()
+    await until(lambda: len(server.heads) >= 3)
+    assert [head.split()[1] for head in server.heads[:3]] == [b"/0", b"/1", b"/2"]
+    assert [parsed(reply).status for reply in await asyncio.gather(*requests)] == [200] * 5
