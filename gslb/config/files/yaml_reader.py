@@ -12,6 +12,7 @@ import math
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any
 
 from ruamel.yaml import YAML
@@ -27,7 +28,7 @@ from ruamel.yaml.events import (
     SequenceEndEvent,
     StreamEndEvent,
 )
-from ruamel.yaml.reader import ReaderError
+from ruamel.yaml.reader import Reader, ReaderError
 
 from gslb.config.yaml_tree import YamlMapping, YamlSequence
 from gslb.errors import ConfigProblem
@@ -42,6 +43,8 @@ PROBLEMS_MAX = 100
 
 _INTEGER = re.compile(r"[-+]?[0-9]+|0o[0-7]+|0x[0-9a-fA-F]+").fullmatch
 _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?").fullmatch
+# Blanks after text on the same line. After a backslash, a tab may be part of an escape.
+_SEPARATION = re.compile(r"(?<=[^\s\\])[ \t]+")
 _KEYWORDS: dict[str, bool | None] = {
     **dict.fromkeys(("", "~", "null", "Null", "NULL"), None),
     **dict.fromkeys(("true", "True", "TRUE"), True),
@@ -172,8 +175,8 @@ def read(file: str, data: bytes) -> Document:
     document = Document(file, YamlMapping(1))
     try:
         text = _decode(data)
-        # Try the compiled parser first, which is 25 times as fast. After an error, parse the file
-        # again with the pure Python parser, which has better messages.
+        # Try the compiled parser first, if ruamel.yaml.clib is installed: it is 25 times as fast.
+        # After an error, parse the file again in pure Python, which gives better messages.
         try:
             tree = _Builder(document, YAML(typ="safe").parse(text)).document()
         except (YAMLError, ValueError):
@@ -207,11 +210,34 @@ def _decode(data: bytes) -> str:
         raise _FatalError(line, "the file is not UTF-8", "save it as UTF-8") from None
 
 
+class _TabsAsSpaces(Reader):
+    """Lets the pure Python parser accept a tab between words, as YAML and the compiled parser do.
+
+    Otherwise a file that is valid on one host could be refused by another. The scanner finds tokens
+    with `peek`, but copies their text with `prefix`, so values keep their tabs.
+    """
+
+    @cached_property
+    def _with_spaces(self) -> str:
+        return _SEPARATION.sub(lambda blanks: " " * len(blanks[0]), self.buffer)
+
+    def peek(self, index: int = 0) -> str:
+        position: int = self.pointer + index
+        return self._with_spaces[position]
+
+
+def pure_yaml() -> YAML:
+    """Return the pure Python parser, for one string."""
+    yaml = YAML(typ="safe", pure=True)
+    yaml.Reader = _TabsAsSpaces
+    return yaml
+
+
 def _pure_events(text: str) -> Iterator[Event]:
     """Yield the events of the pure Python parser, converting its errors to `_FatalError`."""
     line = 1
     try:
-        for event in YAML(typ="safe", pure=True).parse(text):
+        for event in pure_yaml().parse(text):
             line = event.start_mark.line + 1
             yield event
     except MarkedYAMLError as error:

@@ -6,13 +6,13 @@ import asyncio
 import re
 from collections.abc import Iterator
 
-from ruamel.yaml import YAML
 from ruamel.yaml.nodes import MappingNode, Node, SequenceNode
 
 from gslb.admin.config_responses import ActiveConfig, AdminUrls, configured_nodes
 from gslb.admin.handlers import Operations
 from gslb.admin.operators import CONFIG
 from gslb.config.files.texts import Revision
+from gslb.config.files.yaml_reader import pure_yaml
 from gslb.control.plans.component import Plans
 from gslb.runtime.component import Component
 
@@ -64,7 +64,7 @@ def _redacted(revision: Revision) -> str:
 
 def _without_secret_fields(text: str) -> str:
     """Replace the values of secret header fields in valid YAML, which stays a valid configuration."""
-    replacements = dict(_secret_fields(YAML(typ="safe", pure=True).compose(text)))
+    replacements = dict(_secret_fields(pure_yaml().compose(text)))
     parts = []
     position = 0
     for node in sorted(replacements, key=lambda node: node.start_mark.index):

@@ -9,9 +9,9 @@ import re
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from ruamel.yaml import YAML
 from ruamel.yaml.nodes import CollectionNode, MappingNode, Node
 
+from gslb.config.files.yaml_reader import pure_yaml
 from gslb.errors import GslbError
 from gslb.tools.yaml_values import flow
 
@@ -95,7 +95,7 @@ class YamlText:
             self._replace(start, end, "")  # YAML allows a comma after the last entry
 
     def _find(self, path: Sequence[str]) -> Node | None:
-        node: Node | None = YAML(typ="safe", pure=True).compose(self.text)
+        node: Node | None = pure_yaml().compose(self.text)
         for key in path:
             node = next((entry.value for entry in _entries(node) if entry.name == key), None)
         return None if node is None or node.tag == "tag:yaml.org,2002:null" else node

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from ruamel.yaml import YAML
 from ruamel.yaml.error import YAMLError
 
-from gslb.config.files.yaml_reader import DEPTH_MAX, Document, dotted, read
+from gslb.config.files.yaml_reader import DEPTH_MAX, Document, dotted, pure_yaml, read
 from gslb.config.yaml_tree import YamlMapping, YamlSequence
 from tests.support.measuring.cpu_time import cpu_s
 
@@ -249,6 +249,7 @@ SNIPPETS = [
     "a", "b: 1", "- x", "- {a: 1}", "{a: b, c: [1, 2]}", "'q: x'", '"d\\n"', "#c", "key:", "  k: v", "    - z", "&a x",
     "*a", "!t v", "? k", "|\n   text\n   more", ">-\n   t", "NO", "010", "a:b", "[x, y", "}", "http://x:80/y", "---",
     "...", "- - a", "x: *a", "@", "a: b: c", "é", "a #b", "a: 'x''y'",
+    "t:\t1", "t: a\tb\t# c", "t: 'q'\t",
 ]  # fmt: skip
 
 
@@ -263,10 +264,27 @@ def events(text, *, pure):
                 getattr(event, "anchor", None),
                 event.start_mark.line if getattr(event, "value", None) != "" else 0,
             )
-            for event in YAML(typ="safe", pure=pure).parse(text)
+            for event in (pure_yaml() if pure else YAML(typ="safe")).parse(text)
         ]
     except (YAMLError, ValueError):
         return None
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        ("k:\t1", 1),
+        ("k: 1\t# comment", 1),
+        ("k: 'a\tb' \t\n", "a\tb"),
+        ("k: a\tb\t\n", "a\tb"),
+        ('k: "a\\\tb"', "a\tb"),
+        ("k: |\t# comment\n  a\tb\n  \tc\n", "a\tb\n\tc\n"),
+    ],
+)
+def test_a_tab_may_separate_words_with_either_parser(text, value):
+    assert parsed(text) == {"k": value}
+    # Only the pure parser accepts this line, so it reads the whole text.
+    assert parsed(f"pure: [::1]\n{text}")["k"] == value
 
 
 @given(st.lists(st.sampled_from(SNIPPETS), max_size=6), st.sampled_from(["\n", "\n  ", "\n\n"]))
