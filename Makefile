@@ -11,7 +11,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo lint reference size format lint-ci docs test check test-all coverage programs bench simulate situations recording dist audit lock clean
+.PHONY: help .venv .cache/uv demo lint reference size format lint-ci docs test check test-all coverage programs bench simulate situations recording dist audit lock clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 12
@@ -35,6 +35,11 @@ SPEEDUPS := deploy/hatch_build.py gslb/edge/dns/_speedups.c
 	$(TOOLS)/python -m pip --quiet --disable-pip-version-check install --no-deps --require-hashes --requirement $<
 	$(TOOLS)/python -m pip check
 	@touch $@
+
+# Always the newest release, because an older one may not know the newest Python.
+.cache/uv:
+	@PYTHON="$(PYTHON)" .ci/venv $@
+	$@/bin/python -m pip --quiet --disable-pip-version-check install --only-binary :all: --upgrade uv
 
 .cache/biome/.installed: .ci/biome/package.json .ci/biome/package-lock.json
 	.ci/apt npm:npm
@@ -110,6 +115,7 @@ coverage: programs  ## report the branches that no test takes, also in the simul
 
 programs: .venv/.tools  ## install the programs that the tests need
 	@.ci/apt $$($(BIN)/python -m tests.support.needs) || true
+	@command -v uv .cache/uv/bin/uv >/dev/null || $(MAKE) --silent .cache/uv || true
 	@# Debian has no Traefik, Helm or CoreDNS. Without them and without micromamba, their tests are skipped.
 	@command -v traefik .cache/traefik/bin/traefik >/dev/null || ! command -v micromamba >/dev/null \
 		|| micromamba create -qy -p $(CURDIR)/.cache/traefik -c conda-forge 'traefik=3' || true
@@ -146,16 +152,17 @@ audit: .cache/tools/.installed  ## look for known vulnerabilities in the locked 
 		| $(TOOLS)/python .ci/audit_nghttp2.py && exit $$status
 
 # Wheels only: to build a package from source, pip would fetch the newest release of its build dependencies.
-LOCK := .cache/lock/bin/uv --quiet pip compile --upgrade --universal --generate-hashes --no-annotate \
+LOCK := .cache/uv/bin/uv --quiet pip compile --upgrade --universal --generate-hashes --no-annotate \
 	--only-binary :all: --emit-build-options --custom-compile-command "make lock"
-lock:  ## lock the newest release of each package, with its hashes, in requirements*.txt
-	PYTHON="$(PYTHON)" .ci/venv .cache/lock
-	.cache/lock/bin/python -m pip --quiet install --upgrade uv
+OLDEST_PYTHON = $(firstword $(shell deploy/pythons list))
+lock: .cache/uv  ## lock the newest release of each package, with its hashes, in requirements*.txt; fails if a wheel is missing
 	$(LOCK) pyproject.toml --all-extras --output-file requirements-dev.txt
 	$(LOCK) pyproject.toml --extra build --extra demo --constraint requirements-dev.txt --output-file requirements-demo.txt
 	$(LOCK) pyproject.toml --extra build --constraint requirements-dev.txt --output-file requirements.txt
-	$(LOCK) --group tools --python-version 3.11 --output-file .ci/requirements-tools.txt
-	$(LOCK) --group servers --python-version 3.11 --output-file tests/lab/interop/servers/requirements.txt
+	$(LOCK) --group tools --python-version $(OLDEST_PYTHON) --output-file .ci/requirements-tools.txt
+	$(LOCK) --group servers --python-version $(OLDEST_PYTHON) --output-file tests/lab/interop/servers/requirements.txt
+	PATH="$(CURDIR)/.cache/uv/bin:$$PATH" .ci/check-wheels requirements*.txt \
+		.ci/requirements-tools.txt tests/lab/interop/servers/requirements.txt
 
 clean:  ## remove .venv and all generated files
 	rm -rf .venv .gslb build dist *.egg-info .coverage .cache gslb/edge/dns/*.so

@@ -10,14 +10,28 @@ permissions:
   contents: read
 
 jobs:
+  pythons:
+    name: Supported versions of Python
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      versions: ${{ steps.list.outputs.versions }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        run: echo "versions=[$(deploy/pythons list | sed 's/.*/"&"/' | tr '\n' , | sed 's/,$//')]" >> "$GITHUB_OUTPUT"
+
   test:
+    needs: pythons
     name: Python ${{ matrix.python }}
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14"]
+        python: ${{ fromJSON(needs.pythons.outputs.versions) }}
     env:
       PYTHON: python${{ matrix.python }}
     steps:
@@ -39,9 +53,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.11"
+      - uses: ./.github/actions/oldest-python
       - uses: mamba-org/setup-micromamba@v2
       - run: make docs
       - run: make lint-ci

@@ -18,9 +18,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.11"
+      - uses: ./.github/actions/oldest-python
       - run: make simulate MINUTES=120 SIMULATE=--no-shrink
 
   check:
@@ -44,9 +42,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.11"
+      - uses: ./.github/actions/oldest-python
       - run: make audit
         env:
           GH_TOKEN: ${{ github.token }}

@@ -51,9 +51,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.11"
+      - uses: ./.github/actions/oldest-python
       - name: Check that the tag names the version
         run: |
           version=$(python -c 'import gslb; print(gslb.__version__)')

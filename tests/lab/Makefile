@@ -6,12 +6,13 @@ SHELL := /usr/bin/env
 MAKEFLAGS += --no-print-directory
 BIN := .venv/bin
 MINUTES ?= 30
-NEWEST_PYTHON := 3.14
+NEWEST_PYTHON := $(lastword $(shell deploy/pythons list))
+OLDEST_PYTHON := $(firstword $(shell deploy/pythons list))
 export PATH := $(PATH):/usr/sbin:/sbin
 unexport PYTHONDONTWRITEBYTECODE
 
 .NOTPARALLEL:
-.PHONY: help .venv fresh guards image screenshots cluster clients overload drill-report attack combinations differential failover-load deployment primary apps servers paths testssl acme-faults kubernetes fuzz fuzz-codec fuzz-framing fuzz-udp soak newest newest-python oldest
+.PHONY: help .venv fresh guards image screenshots cluster clients overload drill-report attack combinations differential failover-load deployment primary apps servers paths testssl acme-faults kubernetes fuzz fuzz-codec fuzz-framing fuzz-udp soak newest newest-python python-release oldest
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' tests/lab/Makefile | sed -E 's/:[^#]*## */\t/' | expand -t 18
@@ -169,9 +170,13 @@ newest-python: ../../.cache/python-$(NEWEST_PYTHON)/.installed  ## run `make tes
 	PYTHON=.cache/python-$(NEWEST_PYTHON)/bin/python .ci/venv .cache/venv-$(NEWEST_PYTHON) requirements-dev.txt
 	$(MAKE) --assume-old=.venv/.tools BIN=.cache/venv-$(NEWEST_PYTHON)/bin test
 
-# Needs Python 3.11: old releases have no wheels for newer ones. pip fails if a lower bound can't be installed exactly.
+python-release:  ## fail if a Python has been released that is newer than the supported ones
+	@$(MAKE) --silent .cache/uv
+	PATH="$(ROOT)/.cache/uv/bin:$$PATH" .ci/check-python-release
+
+# Old releases have no wheels for a newer Python. pip fails if a lower bound can't be installed exactly.
 oldest:  ## run the tests with the lowest release of each package that pyproject.toml allows, in .cache/oldest
-	PYTHON="$(PYTHON)" .ci/venv .cache/oldest
+	PYTHON="$(or $(PYTHON),python$(OLDEST_PYTHON))" .ci/venv .cache/oldest
 	sed -nE 's/^[^#"]*"([a-z0-9.-]+)(\[[a-z]+\])?>=([0-9.]+).*/\1==\3/p' pyproject.toml > .cache/oldest/bounds.txt
 	.cache/oldest/bin/python -m pip --quiet install --only-binary :all: --constraint .cache/oldest/bounds.txt \
 		--editable '.[build,test]'

@@ -14,11 +14,11 @@ from pathlib import Path
 
 # The PATH with which the run began. Tests get another one (selection.py), so a pytest inside a test sees less.
 _CACHE = Path(__file__).resolve().parents[2] / ".cache"
-_CONDA_BINS = [
-    str(_CACHE / name / "bin") for name in ("traefik", "helm", "coredns")
+_CACHE_BINS = [
+    str(_CACHE / name / "bin") for name in ("traefik", "helm", "coredns", "uv")
 ]  # see the Makefile
 FULL_PATH = os.pathsep.join(
-    (os.environ.get("PATH", os.defpath), "/usr/sbin", "/sbin", *_CONDA_BINS)
+    (os.environ.get("PATH", os.defpath), "/usr/sbin", "/sbin", *_CACHE_BINS)
 )
 
 # Every Linux on which `make test` can be typed has these, so any test may use them.
@@ -81,6 +81,7 @@ PACKAGES = {  # Debian's package for each program
     "traefik": "",  # Debian has none: `make test-all` installs it from conda-forge
     "unbound": "unbound",
     "unshare": "util-linux",
+    "uv": "",  # `make test-all` installs it from PyPI
     "wrk": "wrk",
 }
 PLUGINS = {  # of PACKAGES, those that have no command, and a path that shows them

@@ -9,7 +9,14 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-SCRIPTS = [".ci/run", ".ci/apt", ".ci/venv", ".ci/dist"]
+SCRIPTS = [
+    ".ci/run",
+    ".ci/apt",
+    ".ci/venv",
+    ".ci/dist",
+    ".ci/check-wheels",
+    ".ci/check-python-release",
+]
 
 
 def run(*command: str, **environment: str) -> subprocess.CompletedProcess[str]:
@@ -37,7 +44,7 @@ def test_every_target_is_listed_and_phony_and_can_be_made(folder: str) -> None:
     listing = run("make", "--no-print-directory", "-C", folder).stdout
 
     assert {line.split()[0] for line in listing.splitlines()} == targets
-    assert set(phony) == {*targets, ".venv"}
+    assert set(phony) - {".cache/uv"} == {*targets, ".venv"}
     assert run("make", "--dry-run", "-C", folder, *targets).returncode == 0
 
 
@@ -96,16 +103,6 @@ def test_apt_says_what_to_install_where_it_may_not(tmp_path: Path) -> None:
     )
     assert done.returncode == 1
     assert "install them first (Debian: apt-get install some-package)" in done.stderr
-
-
-def test_venv_refuses_an_old_python(tmp_path: Path) -> None:
-    old = tmp_path / "python3"
-    old.write_text("#!/bin/sh\nexit 1\n")
-    old.chmod(0o755)
-    done = run(".ci/venv", str(tmp_path / "venv"), PYTHON=str(old))
-    assert done.returncode == 1
-    assert "needs Python 3.11 or newer" in done.stderr
-    assert not (tmp_path / "venv").exists()
 
 
 def test_venv_leaves_a_working_environment_alone(tmp_path: Path) -> None:

@@ -10,7 +10,6 @@ import importlib.metadata
 import io
 import os
 import re
-import shutil
 import subprocess
 import sys
 import zipfile
@@ -21,8 +20,8 @@ import pytest
 
 from tests.support.clusters.sandbox import free_port
 from tests.support.http.http_stub import StubHandler, http_stub
+from tests.support.repo.pythons import copy_scripts
 
-ROOT = Path(__file__).resolve().parents[3]
 WHEEL = f"pip-{importlib.metadata.version('pip')}-py3-none-any.whl"
 LOGIN = "Basic " + base64.b64encode(b"ada:s/cret").decode()
 
@@ -65,7 +64,7 @@ class Checkout:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.venv = folder / ".venv"
-        shutil.copytree(ROOT / ".ci", folder / ".ci")
+        copy_scripts(folder)
         self.pin("WHEEL", WHEEL)
         self.pin("SHA256", hashlib.sha256(wheel()).hexdigest())
         (folder / "debian").mkdir()

@@ -1,11 +1,16 @@
 """The GitHub Actions workflows and the pre-commit hooks fit this repository. `make lint-ci` checks their syntax."""
 
+import json
+import os
 import re
+import subprocess
 from pathlib import Path
 from typing import Any
 
 import pytest
 from ruamel.yaml import YAML
+
+from tests.support.repo.pythons import copy_scripts
 
 ROOT = Path(__file__).resolve().parents[3]
 _targets_in = re.compile(r"^([a-z.-]+):", re.MULTILINE).findall
@@ -33,6 +38,14 @@ def make_targets(job: dict[str, Any]) -> list[str]:
     return re.findall(r"^make ((?:-C \S+ )?\S+)", "\n".join(commands(job)), re.MULTILINE)
 
 
+def output_of(step: dict[str, Any], folder: Path) -> str:
+    """Runs a step, and returns the value of its only output."""
+    output = folder / "output"
+    env = os.environ | {"GITHUB_OUTPUT": str(output)}
+    subprocess.run(["bash", "-ec", step["run"]], cwd=folder, env=env, check=True)
+    return output.read_text().partition("=")[2].strip()
+
+
 def hooks() -> list[dict[str, Any]]:
     [repository] = read_yaml(".pre-commit-config.yaml")["repos"]
     assert repository["repo"] == "local", (
@@ -41,16 +54,20 @@ def hooks() -> list[dict[str, Any]]:
     return repository["hooks"]
 
 
-def test_the_checks_run_with_each_supported_python() -> None:
-    supported = re.search(
-        r"supports Python 3\.(\d+) to 3\.(\d+)", (ROOT / "CONTRIBUTING.md").read_text()
-    )
-    oldest, newest = map(int, supported.groups())
-    job = read_yaml(".github/workflows/ci.yaml")["jobs"]["test"]
-    assert job["strategy"]["matrix"]["python"] == [
-        f"3.{minor}" for minor in range(oldest, newest + 1)
-    ]
-    assert make_targets(job) == ["check"]
+def test_the_checks_run_with_each_supported_python(tmp_path: Path) -> None:
+    jobs = read_yaml(".github/workflows/ci.yaml")["jobs"]
+    copy_scripts(tmp_path, [11, 12, 20])
+    assert json.loads(output_of(jobs["pythons"]["steps"][-1], tmp_path)) == ["3.11", "3.12", "3.20"]
+    assert "needs.pythons.outputs.versions" in jobs["test"]["strategy"]["matrix"]["python"]
+    assert make_targets(jobs["test"]) == ["check"]
+
+
+def test_the_other_jobs_use_the_oldest_supported_python(tmp_path: Path) -> None:
+    action = read_yaml(".github/actions/oldest-python/action.yaml")
+    copy_scripts(tmp_path, [12, 13])
+    assert output_of(action["runs"]["steps"][0], tmp_path) == "3.12"
+    for path in (ROOT / ".github/workflows").iterdir():
+        assert not re.search(r"python-version: [^$]", path.read_text()), path
 
 
 @pytest.mark.parametrize(
