@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 import os
+import warnings
 from collections.abc import Callable
 
 from gslb.cli import node, overrides, reload, servers
@@ -18,7 +19,11 @@ NOBODY = 65534
 def as_account(uid: int, gid: int, call: Callable[[], object]) -> tuple[int, str]:
     """The exit code of `call` and what it printed."""
     reader, writer = os.pipe()
-    pid = os.fork()
+    # A new interpreter may be unreadable for the other account. The threads of pytest hold no lock
+    # that the child needs: it prints to its own buffer, and ends without cleaning up.
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", ".* is multi-threaded", DeprecationWarning)
+        pid = os.fork()
     if pid == 0:
         code = 99
         output = io.StringIO()
