@@ -1,5 +1,7 @@
 """Helpers for a cluster with two edges, in which Dublin is the primary and Virginia the standby."""
 
+import contextlib
+
 from tests.simulation.helpers import dns_regions
 
 PRIMARY, STANDBY = ["dublin"] * 2, ["virginia"] * 2
@@ -7,6 +9,19 @@ PRIMARY, STANDBY = ["dublin"] * 2, ["virginia"] * 2
 
 def set_health(cluster, region, status):
     cluster.servers[f"{region}-web-1"].statuses["/health"] = status
+
+
+@contextlib.contextmanager
+def cut(cluster, ours, theirs):
+    """Cut the links between two groups of hosts. A region stands for its server, too."""
+
+    def hosts(names):
+        return [*names, *(f"{name}-web-1" for name in names if name in cluster.topology.regions)]
+
+    with contextlib.ExitStack() as links:
+        for host in hosts(ours):
+            links.enter_context(cluster.partition(host, *hosts(theirs)))
+        yield
 
 
 def stays(cluster, regions, for_s):

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 import dns.message
+import dns.rrset
 import pytest
 
 from gslb.balancer.primary_wait import RESTART_TIMEOUT_S
@@ -23,6 +24,7 @@ from tests.simulation.processes import clock
 from tests.simulation.programs import HTTP_PORT
 from tests.simulation.topology import LOCATIONS
 from tests.simulation.trace import CLIENT_SUBNETS, NEAREST
+from tests.support.dns.signed_zones import texts
 
 BERLIN = CLIENT_SUBNETS["berlin"]
 NEW_YORK = CLIENT_SUBNETS["new-york"]
@@ -190,6 +192,27 @@ def exchange_dns(message: dns.message.Message, edge: str = "edge-1") -> dns.mess
         sock.connect((address(edge), DNS_PORT))
         sock.send(message.to_wire())
         return dns.message.from_wire(sock.recv(65_535), message.keyring, message.mac)
+
+
+def transfer(cluster: Cluster, edge: str = "edge-1") -> tuple[int, dict[str, str]] | None:
+    """Return the serial, and the region of each name that has one address; None after an error."""
+    rrsets: list[dns.rrset.RRset] = []
+    with socket.socket() as sock:
+        sock.settimeout(5)
+        sock.connect((address(edge), DNS_PORT))
+        sock.sendall(dns.message.make_query("example.com", "AXFR").to_wire(prepend_length=True))
+        while len(texts(rrsets, "SOA")) < 2:
+            size = int.from_bytes(sock.recv(2))
+            response = dns.message.from_wire(sock.recv(size), one_rr_per_rrset=True)
+            if response.rcode():
+                return None
+            rrsets += response.answer
+    regions = {
+        rrset.name.to_text(omit_final_dot=True): cluster.region_at(text)
+        for rrset in rrsets
+        for text in texts([rrset], "A")
+    }
+    return rrsets[0][0].serial, regions
 
 
 def dns_region(

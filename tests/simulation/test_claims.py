@@ -30,6 +30,7 @@ from tests.simulation.helpers import (
     redirect_region,
     reload,
     start,
+    transfer,
     use_other_balancer,
     waiting_for,
 )

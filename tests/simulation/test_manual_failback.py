@@ -4,14 +4,12 @@ Dublin is the primary and Virginia the standby. Each site has an edge and a Redi
 `failover_delay` is 0; test_failover_delay.py has the default.
 """
 
-import contextlib
-
 import pytest
 
 from gslb.control.overrides.manual_failback import RETURN_TOGETHER_S, SAME_LOSS_MS
 from gslb.http.probe_token import probe_tokens
 from gslb.tools.demo.clients import NoAnswer, get
-from tests.simulation.active_passive import PRIMARY, STANDBY, set_health, stays, waiting
+from tests.simulation.active_passive import PRIMARY, STANDBY, cut, set_health, stays, waiting
 from tests.simulation.applications import Shop
 from tests.simulation.bundles import apply_command, with_bundles
 from tests.simulation.cluster import address
@@ -76,19 +74,6 @@ def fail_over(cluster):
     cluster.until(lambda: dns_regions(cluster) == STANDBY, within_s=10)
     set_health(cluster, "dublin", 200)
     cluster.until(lambda: "override_stale" in dict(cluster.problems()), within_s=15)
-
-
-@contextlib.contextmanager
-def cut(cluster, ours, theirs):
-    """Cut the links between two groups of hosts. A region stands for its server, too."""
-
-    def hosts(names):
-        return [*names, *(f"{name}-web-1" for name in names if name in cluster.topology.regions)]
-
-    with contextlib.ExitStack() as links:
-        for host in hosts(ours):
-            links.enter_context(cluster.partition(host, *hosts(theirs)))
-        yield
 
 
 # The region gets no clients
