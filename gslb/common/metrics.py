@@ -253,6 +253,7 @@ _ALL = (
         ("result",),
         UPDATE_RESULTS,
     ),
+    Metric("gslb_dns_transfers_total", "counter", "Accepted requests for a zone transfer."),
     Metric(
         "gslb_dns_slow_path_total",
         "counter",

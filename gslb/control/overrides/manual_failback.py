@@ -440,7 +440,7 @@ class UnprovenLoss:
     No client was then sent elsewhere, since none has reached the edge.
 
     Attributes:
-        clients: How many answers and requests the edge had counted at the loss.
+        clients: How many answers, transfers and requests the edge had counted at the loss.
         reached_at: When that number first grew.
     """
 

@@ -196,6 +196,7 @@ class SavedServing:
     """The state file `serving`: the regions that had the clients, by service."""
 
     regions: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    unproven: tuple[str, ...] = ()  # the targets of the holds that have moved no client yet
 
 
 # Reports

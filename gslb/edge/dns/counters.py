@@ -48,6 +48,7 @@ class QueryCounters:
             reason: index("gslb_dns_dropped_total", reason=reason) for reason in DROPS
         }
         self._slow_path_cell = index("gslb_dns_slow_path_total")
+        self._transfers_cell = index("gslb_dns_transfers_total")
         self._truncated_cell = index("gslb_dns_truncated_total")
         self._cache_entries_cell = index("gslb_dns_cache_entries")
         self._evictions_cell = index("gslb_dns_cache_evictions_total")
@@ -57,6 +58,9 @@ class QueryCounters:
     def count_slow_path(self) -> None:
         """Count a packet that is parsed in full."""
         self._cells[self._slow_path_cell] += 1
+
+    def count_transfer(self) -> None:
+        self._cells[self._transfers_cell] += 1
 
     def dropped(self, reason: str) -> None:
         """Count a packet that gets no answer."""

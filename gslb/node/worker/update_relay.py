@@ -121,6 +121,8 @@ class UpdateRelay:
                 if result:
                     counters.forwarded()
                     self._refuse(request, result, source, reply, _TRANSFER_REFUSAL_REASONS[result])
+                else:
+                    counters.count_transfer()
                 return
             if not request.result:
                 answer = self._responder.respond(

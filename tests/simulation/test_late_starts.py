@@ -1,0 +1,143 @@
+"""A node that starts late, and can't reach the primary's site yet, doesn't move the cluster (rule 36).
+
+Dublin is the primary and Virginia the standby. Each site has an edge and a Redis. A test that asks an
+edge is a client of that edge, so most of these tests ask only after the link has opened.
+"""
+
+import pytest
+
+from gslb.control.overrides.manual_failback import RETURN_TOGETHER_S
+from tests.simulation.active_passive import PRIMARY, STANDBY, cut, stays, waiting
+from tests.simulation.cluster import address
+from tests.simulation.helpers import (
+    RETURN_S,
+    SILENT_FAILOVER_S,
+    SPREAD_S,
+    configure,
+    dns_regions,
+    node_status,
+    share_cookie_key,
+    start,
+    transfer,
+)
+from tests.simulation.http_clients import request
+from tests.simulation.trace import NEAREST
+
+FIRST_SITE = ("edge-1", "redis", "dublin")
+SECOND_SITE = ("edge-2", "redis-2", "virginia")
+HOLD_S = 2 * RETURN_TOGETHER_S + SILENT_FAILOVER_S  # a new edge holds a silent primary by then
+MANUAL = {"failback": "manual", "failover_delay": "0s"}
+DELAYED = {"failback": "after 10m"}
+CHECK = {"check": {"type": "http", "path": "/health"}}
+
+
+def prepare(new_cluster, **service):
+    cluster = new_cluster(edge_count=2, store_count=2, servers_per_region=1)
+    configure(cluster, steering=["failover"], **service)
+    share_cookie_key(cluster)
+    return cluster
+
+
+def start_first_site(cluster):
+    cluster.start(*FIRST_SITE, "dublin-web-1", "virginia-web-1", "webhook")
+    cluster.until(lambda: cluster.resolve() == ["dublin"], within_s=10)
+
+
+def restart(cluster, edge):
+    cluster.kill(edge)
+    cluster.start(edge)
+    cluster.until(lambda: node_status(cluster, edge)["processes"][0]["ready"], within_s=15)
+
+
+def wait_for_hold(cluster):
+    cluster.until(lambda: waiting(cluster, "edge-2"), HOLD_S, poll_s=1)
+    cluster.wait(SPREAD_S)
+
+
+def assert_primary_keeps_its_clients(cluster):
+    cluster.wait(2 * RETURN_S)
+    stays(cluster, PRIMARY, for_s=1)
+    assert waiting(cluster) == waiting(cluster, "edge-2") == []
+    assert cluster.notified("region_held") == []
+
+
+def assert_standby_keeps_the_clients(cluster):
+    cluster.wait(2 * RETURN_S)
+    assert dns_regions(cluster) == STANDBY
+    assert waiting(cluster) == waiting(cluster, "edge-2") != []
+
+
+# Manual failback
+
+
+@pytest.mark.rule(36)
+def test_a_new_edge_that_is_restarted_before_the_link_opens_holds_nothing(new_cluster):
+    cluster = prepare(new_cluster, **MANUAL)
+    start_first_site(cluster)
+    with cut(cluster, FIRST_SITE, SECOND_SITE):
+        cluster.start(*SECOND_SITE)
+        wait_for_hold(cluster)
+        restart(cluster, "edge-2")
+        cluster.wait(SILENT_FAILOVER_S)
+    assert_primary_keeps_its_clients(cluster)
+
+
+def test_a_new_edge_holds_nothing_although_the_configuration_lists_no_edges(new_cluster):
+    cluster = prepare(new_cluster, **MANUAL)
+    cluster.file("gslb.yaml").set("edges", {})
+    cluster.file("gslb.yaml").update("edge", dns={"listen": ["0.0.0.0:53"]})
+    start_first_site(cluster)
+    with cut(cluster, FIRST_SITE, SECOND_SITE):
+        cluster.start(*SECOND_SITE)
+        wait_for_hold(cluster)
+    assert_primary_keeps_its_clients(cluster)
+
+
+@pytest.mark.parametrize("client_comes", ["before", "after"])
+def test_a_lost_site_is_held_for_one_client_of_an_edge_that_restarts(new_cluster, client_comes):
+    cluster = prepare(new_cluster, **MANUAL)
+    start(cluster)
+    with cluster.power_off("dublin"):
+        wait_for_hold(cluster)
+        if client_comes == "after":
+            restart(cluster, "edge-2")
+        assert cluster.resolve(edge="edge-2") == ["virginia"]
+        cluster.wait(SILENT_FAILOVER_S)
+        if client_comes == "before":
+            restart(cluster, "edge-2")
+        cluster.until(lambda: cluster.notified("region_held"), within_s=15)
+    assert_standby_keeps_the_clients(cluster)
+
+
+def test_a_lost_primary_is_held_although_the_other_edge_was_never_installed(new_cluster):
+    cluster = prepare(new_cluster, **MANUAL)
+    cluster.start(*(name for name in cluster.programs if name != "edge-1"))
+    cluster.until(lambda: cluster.resolve(edge="edge-2") == ["dublin"], within_s=10)
+    with cluster.power_off("dublin"):
+        cluster.until(lambda: cluster.resolve(edge="edge-2") == ["virginia"], HOLD_S)
+        cluster.until(lambda: cluster.notified("region_held"), within_s=15)
+    cluster.wait(2 * RETURN_S)
+    assert cluster.resolve(edge="edge-2") == ["virginia"]
+    assert cluster.get("dublin").body == b"virginia-web-1"
+
+
+def test_a_write_that_the_front_door_forwards_to_the_standby_keeps_the_hold(new_cluster):
+    cluster = prepare(new_cluster, frontdoor={"mode": "proxy"}, **MANUAL)
+    start(cluster)
+    with cut(cluster, FIRST_SITE, SECOND_SITE):
+        wait_for_hold(cluster)
+        assert request(cluster, "edge-2", "POST").body == b"virginia-web-1"
+        cluster.wait(SILENT_FAILOVER_S)
+    assert_standby_keeps_the_clients(cluster)
+
+
+def test_a_zone_transfer_that_names_the_standby_keeps_the_hold(new_cluster):
+    cluster = prepare(new_cluster, **MANUAL)
+    secondary = {"addresses": [address("clients")]}
+    cluster.file("gslb.yaml").update("zones/example.com", secondaries=[secondary])
+    start(cluster)
+    with cut(cluster, FIRST_SITE, SECOND_SITE):
+        wait_for_hold(cluster)
+        cluster.until(lambda: transfer(cluster, "edge-2")[1][NEAREST] == "virginia", within_s=15)
+        cluster.wait(SILENT_FAILOVER_S)
+    assert_standby_keeps_the_clients(cluster)
