@@ -141,3 +141,48 @@ def test_a_zone_transfer_that_names_the_standby_keeps_the_hold(new_cluster):
         cluster.until(lambda: transfer(cluster, "edge-2")[1][NEAREST] == "virginia", within_s=15)
         cluster.wait(SILENT_FAILOVER_S)
     assert_standby_keeps_the_clients(cluster)
+
+
+# Delayed failback
+
+
+@pytest.mark.parametrize("service", [DELAYED, DELAYED | CHECK], ids=["region", "check"])
+@pytest.mark.parametrize("has_run_before", [False, True], ids=["new", "rebooted"])
+def test_a_region_that_an_edge_reaches_late_has_not_recovered(new_cluster, service, has_run_before):
+    cluster = prepare(new_cluster, **service)
+    if has_run_before:
+        start(cluster)
+        cluster.kill(*SECOND_SITE)
+    else:
+        start_first_site(cluster)
+    with cut(cluster, FIRST_SITE, SECOND_SITE):
+        cluster.start(*SECOND_SITE)
+        cluster.until(lambda: cluster.resolve(edge="edge-2") == ["virginia"], HOLD_S)
+        cluster.wait(SILENT_FAILOVER_S)
+        restart(cluster, "edge-2")
+        cluster.wait(2 * SILENT_FAILOVER_S)
+    cluster.wait(2 * RETURN_S)
+    assert dns_regions(cluster) == PRIMARY
+    assert f"{NEAREST}@dublin" not in waiting(cluster)
+
+
+def test_an_edge_that_restarts_during_an_outage_still_delays_the_failback(new_cluster):
+    cluster = prepare(new_cluster, **DELAYED)
+    start(cluster)
+    with cluster.power_off("dublin"):
+        cluster.until(lambda: cluster.resolve(edge="edge-2") == ["virginia"], HOLD_S)
+        for _ in range(2):
+            restart(cluster, "edge-2")
+            cluster.wait(SILENT_FAILOVER_S)
+    assert_standby_keeps_the_clients(cluster)
+
+
+def test_a_service_whose_check_has_failed_still_waits_for_its_failback(new_cluster):
+    cluster = prepare(new_cluster, check={"type": "http", "path": "/ready"}, **DELAYED)
+    start(cluster)
+    cluster.wait(SPREAD_S)
+    statuses = cluster.servers["dublin-web-1"].statuses
+    statuses["/ready"] = 503
+    cluster.until(lambda: dns_regions(cluster) == STANDBY, within_s=10)
+    statuses["/ready"] = 200
+    assert_standby_keeps_the_clients(cluster)

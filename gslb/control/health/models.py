@@ -46,6 +46,7 @@ class SavedRegions:
     regions: Mapping[str, State] = field(default_factory=dict)
     uptimes: SavedUptimes | None = None
     region_addresses: Sequence[Row[OwnedAddress]] = ()  # those that are down
+    never_up: Sequence[str] = ()  # the regions that are down, but not lost: see LostRegions
 
 
 @dataclass(frozen=True, slots=True)

@@ -181,6 +181,7 @@ class RegionMonitor(Component):
         self.health.shared_hosts = shared_hosts(self._plans.config)
         self._weights.configure(plan, external=rules.keys(), mirrors=self._mirrors)
         self.addresses.reach.keep(regions)
+        self._outages.seen_up.intersection_update(regions)
         hosts = {name: urlsplit(region.url).hostname or "" for name, region in regions.items()}
         self._url_addresses = {name: host for name, host in hosts.items() if parse_address(host)}
         self._active_passive = {
@@ -488,7 +489,8 @@ class RegionMonitor(Component):
         health = self.health
         states = {name: status.state for name, status in regions.items()}
         agreed = health.agreed | health.without_servers if health.peers else states.keys()
-        return self._outages.observe(states, agreed)
+        passing = (name for name, state in health.own_view().items() if state is State.UP)
+        return self._outages.observe(states, agreed, passing)
 
     def find_last_resort(self, status: Status, now: float) -> dict[str, tuple[str, ...]]:
         """Return the regions of last resort for any Status, by this node's probes."""
@@ -530,7 +532,8 @@ class RegionMonitor(Component):
         self.health.restore(last_good)
         self.addresses.restore(saved.region_addresses)
         self.new = {name: since for name, since in self.new.items() if name not in last_good}
-        self._outages.names = {name for name, state in last_good.items() if state is State.DOWN}
+        down = {name for name, state in last_good.items() if state is State.DOWN}
+        self._outages.restore(down.difference(saved.never_up))
         if saved.uptimes is not None:
             self.health.uptimes.restore(saved.uptimes, time.monotonic(), time.time())
 
@@ -540,7 +543,9 @@ class RegionMonitor(Component):
             name: state for name, state in self.health.last_good.items() if name not in self.new
         }
         uptimes = self.health.uptimes.saved_state(time.monotonic(), time.time())
-        return SavedRegions(known, uptimes, self.addresses.down())
+        down = {name for name, state in known.items() if state is State.DOWN}
+        never_up = sorted(down - self._outages.seen_up)
+        return SavedRegions(known, uptimes, self.addresses.down(), never_up)
 
     # Problems
 

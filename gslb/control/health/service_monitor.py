@@ -130,6 +130,7 @@ class ServiceMonitor(Component):
             self._regions.observers,
             always_checked,
         )
+        self._outages.seen_up &= {service_key(*pair) for pair in checked_as}
         self._reachable = self._find_reachable_addresses()
         self._set_targets()
 
@@ -392,6 +393,7 @@ class ServiceMonitor(Component):
         """Return the services with a delayed `failback` that have just recovered, as `service@region`."""
         states = {}
         agreed = []
+        passing = []
         members = self._members
         is_only_observer = not members.known and (members.is_connected or not members.has_store)
         for name, service in self._plans.plan.services.items():
@@ -403,18 +405,27 @@ class ServiceMonitor(Component):
                 key = service_key(name, region.name)
                 is_down = OverrideTarget(region.name, service=name) in self._down_services
                 states[key] = State.DOWN if is_down else State.UP
-                if is_down and (is_only_observer or self.health.agreed(name, region.name)):
+                pair = name, region.name
+                own = self.health.observations.get(self.health.shared.get(pair, pair))
+                passes_here = own is not None and own.tracker.state is State.UP
+                if passes_here or own is None:  # not every edge runs every check
+                    passing.append(key)
+                # When a link opens, the old votes from its other end outvote this node for a moment.
+                if is_down and not passes_here and (is_only_observer or self.health.agreed(*pair)):
                     agreed.append(key)
-        return self._outages.observe(states, agreed)
+        return self._outages.observe(states, agreed, passing)
 
     def restore(self, saved: SavedServices) -> None:
         """Restore what `saved_state` returned in this node's last run."""
         down = frozenset(saved.services).intersection(self.health.options)
         self.health.down = down
         self.addresses.restore(saved.service_addresses)
-        self._outages.names = {
-            service_key(*pair) for pair, checked in self.health.shared.items() if checked in down
-        }
+        # As in `recovered`, the checks of a region that was down say nothing about its services.
+        last_good = self._regions.health.last_good
+        lost = {pair for pair in down if last_good.get(pair[1]) is not State.DOWN}
+        self._outages.restore(
+            [service_key(*pair) for pair, checked in self.health.shared.items() if checked in lost]
+        )
 
     def saved_state(self) -> SavedServices:
         """Return the state that must survive a restart."""

@@ -109,21 +109,33 @@ class Uptimes:
 
 @dataclass(slots=True)
 class LostRegions:
-    """The regions that went down and haven't recovered yet, as one node saw it."""
+    """The regions that went down and haven't recovered yet, as one node saw it.
+
+    A region that the node has never seen up isn't lost. The node may have started before its link
+    or a firewall was open, while the region served its clients all the time.
+    """
 
     names: set[str] = field(default_factory=set)
+    seen_up: set[str] = field(default_factory=set)
 
-    def observe(self, states: Mapping[str, State], agreed: Collection[str]) -> list[str]:
+    def restore(self, names: Collection[str]) -> None:
+        """Restore the regions that went down in the node's last run, after it had seen them up."""
+        self.names, self.seen_up = set(names), set(names)
+
+    def observe(
+        self, states: Mapping[str, State], agreed: Collection[str], passing: Iterable[str]
+    ) -> list[str]:
         """Record the states of the regions, and return those that have recovered.
 
         Args:
             states: The states according to health, without overrides.
             agreed: The regions whose failure is confirmed, as by a second vantage. One of several
                 observers must not keep clients away from a region that others see up.
+            passing: The regions that this node's own checks see up. A state alone may be a saved one.
         """
-        self.names |= {
-            name for name, state in states.items() if state is State.DOWN and name in agreed
-        }
+        self.seen_up |= {name for name in passing if states.get(name) is State.UP}
+        down = {name for name, state in states.items() if state is State.DOWN and name in agreed}
+        self.names |= down & self.seen_up
         recovered = sorted(name for name in self.names if states.get(name) is State.UP)
         self.names -= {*recovered}
         return recovered

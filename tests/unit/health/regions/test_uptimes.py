@@ -105,10 +105,19 @@ def test_what_is_broken_on_disk_is_refused(broken):
 def test_a_region_is_back_once_after_each_loss_that_observers_agree_on():
     lost = LostRegions()
     steps = [
+        ({"eu": State.UP, "us": State.DOWN}, {"us"}, []),
+        ({"eu": State.UP, "us": State.UP}, (), []),  # it has only started later than this node
         ({"eu": State.DOWN, "us": State.DOWN}, {"us"}, []),
         ({"eu": State.UP, "us": State.UNKNOWN}, (), []),
         ({"eu": State.UP, "us": State.UP}, (), ["us"]),
         ({"eu": State.UP, "us": State.UP}, (), []),
     ]
     for states, agreed, back in steps:
-        assert lost.observe(states, agreed) == back
+        assert lost.observe(states, agreed, passing=states) == back
+
+
+def test_a_region_that_was_up_only_by_its_saved_state_has_not_recovered():
+    lost = LostRegions()
+    lost.observe({"eu": State.UP}, (), passing=())
+    lost.observe({"eu": State.DOWN}, {"eu"}, passing=())
+    assert lost.observe({"eu": State.UP}, (), passing={"eu"}) == []
