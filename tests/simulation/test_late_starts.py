@@ -7,6 +7,7 @@ edge is a client of that edge, so most of these tests ask only after the link ha
 import pytest
 
 from gslb.control.overrides.manual_failback import RETURN_TOGETHER_S
+from gslb.health.services.leadership import OUTVOTED_S
 from tests.simulation.active_passive import PRIMARY, STANDBY, cut, stays, waiting
 from tests.simulation.cluster import address
 from tests.simulation.helpers import (
@@ -15,6 +16,7 @@ from tests.simulation.helpers import (
     SPREAD_S,
     configure,
     dns_regions,
+    keeps,
     node_status,
     share_cookie_key,
     start,
@@ -186,3 +188,37 @@ def test_a_service_whose_check_has_failed_still_waits_for_its_failback(new_clust
     cluster.until(lambda: dns_regions(cluster) == STANDBY, within_s=10)
     statuses["/ready"] = 200
     assert_standby_keeps_the_clients(cluster)
+
+
+# Leaders
+
+
+def prepare_leader(new_cluster):
+    """Both regions claim to lead, as before a new database has been made a replica."""
+    cluster = new_cluster(edge_count=2, store_count=2, servers_per_region=1)
+    configure(cluster, steering=["leader"], check={"type": "http", "path": "/primary"})
+    return cluster
+
+
+def test_a_new_site_that_has_not_reached_the_leader_yet_does_not_vote_it_out(new_cluster):
+    cluster = prepare_leader(new_cluster)
+    start_first_site(cluster)
+    with cut(cluster, ["edge-2", "virginia"], ["dublin"]):  # Redis connects first
+        with cut(cluster, FIRST_SITE, SECOND_SITE):
+            cluster.start(*SECOND_SITE)
+            cluster.until(lambda: cluster.resolve(edge="edge-2") == ["virginia"], within_s=10)
+        cluster.until(lambda: cluster.status().nodes.reporting == 4, within_s=10, poll_s=1)
+        keeps(cluster, lambda: cluster.resolve() == ["dublin"], OUTVOTED_S / 2)
+    keeps(cluster, lambda: cluster.resolve() == ["dublin"], OUTVOTED_S + RETURN_S)
+    assert cluster.notified("several_leaders")
+
+
+def test_an_edge_follows_the_others_if_only_it_reaches_the_old_leader(new_cluster):
+    cluster = prepare_leader(new_cluster)
+    statuses = cluster.servers["virginia-web-1"].statuses
+    statuses["/primary"] = 503
+    start(cluster)
+    with cut(cluster, ["edge-2", "virginia"], ["dublin"]):
+        cluster.wait(SILENT_FAILOVER_S)
+        statuses["/primary"] = 200
+        cluster.until(lambda: dns_regions(cluster) == STANDBY, OUTVOTED_S + RETURN_S)

@@ -7,6 +7,7 @@ forward requests. Only edges report problems and events, which would otherwise b
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Iterator, Mapping
 
 from gslb.common.events import emit
@@ -18,7 +19,7 @@ from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.responses import LeadersSection, ServiceLeader
 from gslb.control.health.service_monitor import ServiceMonitor
 from gslb.control.plans.component import Plans
-from gslb.health.services.leadership import find_leader, with_cut_off
+from gslb.health.services.leadership import OUTVOTED_S, find_leader, with_cut_off
 from gslb.model import Leadership, Plan, RegionStatus, Service, State, Status
 from gslb.model.problems import Problem
 from gslb.model.regions import family_of
@@ -50,6 +51,8 @@ class LeaderMonitor(Component):
         self._saved: dict[str, str] = {}  # the leaders on disk, by service
         # By service, since when this edge has reached nothing but the region of its last leader.
         self._alone_since: dict[str, float] = {}
+        # By service, since when other nodes have voted out a leader whose check passes here.
+        self._outvoted_since: dict[str, float] = {}
         self._confirmed_services = plans.config.services  # from before any trial
         self._for_workers: dict[str, Leadership] = {}
         context.directory.restore("leaders", self._restore)
@@ -138,20 +141,20 @@ class LeaderMonitor(Component):
             now: The time on the monotonic clock.
         """
         by_service = {}
+        outvoted_since, self._outvoted_since = self._outvoted_since, {}
         for service in self._tracked_services:
             name = service.name
             last = self._leaders.get(name, Leadership()).region
             forced_down = _forced_down(service, status, forced_here)
             leader = find_leader(last, self._check_results(service), forced_down)
             is_replaced = last in leader.checks and last not in {leader.region, *leader.passing}
-            if (
-                last
-                and leader.region
-                and is_replaced
-                and self._checks.health.may_pass_unnoticed(name, last, leader.region)
-            ):
-                reason = f"the check may still pass in {last}, which was the last single leader"
-                leader = Leadership(last, reason, leader.checks)
+            if last and leader.region and is_replaced:
+                if self._checks.health.passes((name, last)):
+                    self._outvoted_since[name] = outvoted_since.get(name, now)
+                is_recent = now - self._outvoted_since.get(name, -math.inf) < OUTVOTED_S
+                if is_recent or self._checks.health.may_pass_unnoticed(name, last, leader.region):
+                    reason = f"the check may still pass in {last}, which was the last single leader"
+                    leader = Leadership(last, reason, leader.checks)
             by_service[name] = self._with_cut_off(name, leader, now) if self._is_edge else leader
             if leader.region and leader.region != last:
                 text = f"the leader of {name} is {leader.region}"

@@ -22,6 +22,9 @@ from dataclasses import replace
 from gslb.model import Leadership, RegionStatus, State
 
 CUT_OFF_S = 10.0  # a busy node may send no probes and read no heartbeats for several seconds
+# A node whose own check of the leader passes follows the majority only after this time. When a link
+# opens, the votes from its other end arrive before the checks there have passed.
+OUTVOTED_S = 10.0
 
 
 def find_leader(

@@ -411,6 +411,11 @@ class ServiceHealth:
             return status
         return replace(status, reason=f"{status.reason}; {last_probe}")
 
+    def passes(self, pair: Pair) -> bool:
+        """Whether this node's last check has passed."""
+        observation = self.observations.get(self.shared.get(pair, pair))
+        return observation is not None and bool(observation.ok)
+
     def responds(self, pair: Pair) -> bool:
         """Whether this node's last check got a response, even a wrong one."""
         observation = self.observations.get(self.shared.get(pair, pair))
