@@ -26,6 +26,7 @@ RULES = {
 FENCE_PROPERTY = "tests/integration/steering/test_fence_property.py"
 SIMULATED_TESTS = "tests/simulation/test_rules.py"
 LAST_CAPACITY_TESTS = "tests/simulation/test_last_capacity.py"
+LATE_START_TESTS = "tests/simulation/test_late_starts.py"
 OTHER_HOSTS_TESTS = "tests/integration/balancer/proxy/test_proxy_other_hosts.py"
 PRIMARY_TESTS = "tests/integration/balancer/proxy/test_proxy_primary.py"
 SPOOLING_TESTS = "tests/integration/balancer/proxy/test_proxy_spooling.py"
@@ -599,6 +600,27 @@ GUARDS = [
         "if self.has_stuck_write:",
         "if False:",
         "tests/integration/balancer/proxy/test_proxy_abandoned_writes.py -k silent_host",
+    ),
+    Guard(
+        36,
+        "gslb/control/overrides/failback_monitor.py",
+        "for target in self._saved.unproven}",
+        "for target in ()}",
+        f"{LATE_START_TESTS} -k restarted_before",
+    ),
+    Guard(
+        36,
+        "gslb/health/regions/uptimes.py",
+        "self.names |= down & self.seen_up",
+        "self.names |= down",
+        f"{LATE_START_TESTS} -k reaches_late",
+    ),
+    Guard(
+        36,
+        "gslb/control/health/leader_monitor.py",
+        "if is_recent or self._checks",
+        "if self._checks",
+        f"{LATE_START_TESTS} -k vote_it_out",
     ),
 ]
 
