@@ -111,13 +111,16 @@ def test_a_lost_site_is_held_for_one_client_of_an_edge_that_restarts(new_cluster
     assert_standby_keeps_the_clients(cluster)
 
 
-def test_a_lost_primary_is_held_although_the_other_edge_was_never_installed(new_cluster):
+def test_a_brief_failover_is_held_although_the_other_edge_was_never_installed(new_cluster):
     cluster = prepare(new_cluster, **MANUAL)
     cluster.start(*(name for name in cluster.programs if name != "edge-1"))
     cluster.until(lambda: cluster.resolve(edge="edge-2") == ["dublin"], within_s=10)
-    with cluster.power_off("dublin"):
-        cluster.until(lambda: cluster.resolve(edge="edge-2") == ["virginia"], HOLD_S)
-        cluster.until(lambda: cluster.notified("region_held"), within_s=15)
+    cluster.wait(RETURN_S)
+    with cluster.partition("dublin"):
+        cluster.until(lambda: waiting(cluster, "edge-2"), HOLD_S)
+    # The primary answers again, so no probe fails after this client.
+    assert cluster.resolve(edge="edge-2") == ["virginia"]
+    cluster.until(lambda: cluster.notified("region_held"), within_s=15)
     cluster.wait(2 * RETURN_S)
     assert cluster.resolve(edge="edge-2") == ["virginia"]
     assert cluster.get("dublin").body == b"virginia-web-1"

@@ -610,6 +610,13 @@ GUARDS = [
     ),
     Guard(
         36,
+        "gslb/control/overrides/failback_monitor.py",
+        "has_heard_edge or observation.last.answered_at is None",
+        "has_heard_edge",
+        f"{LATE_START_TESTS} -k lists_no_edges",
+    ),
+    Guard(
+        36,
         "gslb/health/regions/uptimes.py",
         "self.names |= down & self.seen_up",
         "self.names |= down",
