@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tests.simulation import disturbances
 from tests.simulation.crowds import PATIENCE_S
-from tests.simulation.disturbances import OF_NODES, PRIMARY, Disturbance, Fault
+from tests.simulation.disturbances import LATE_STARTS, OF_NODES, PRIMARY, Disturbance, Fault
 from tests.simulation.outcomes import between
 from tests.simulation.trace import Notification, Request, Trace
 
@@ -94,6 +94,8 @@ def generate(seed: int) -> Disturbance:
     own = {option.partition("=")[0] for option in row.options.split(":")}
     if own & {"manual", "spillover"}:  # they exclude each other
         own |= {"manual", "spillover"}
+    if row.scenario.fault in LATE_STARTS:  # the front door is at the site that is away
+        own.add("proxy")
     varied = {name: getattr(world, name) for name in VARIED if name not in own}
     return replace(row.scenario, seed=seed, **varied)
 

@@ -38,7 +38,6 @@ from tests.simulation.http_clients import request
 from tests.simulation.signer import InlineSigner
 from tests.simulation.trace import APPS, IN_BOTH, IN_VIRGINIA, NEAREST
 from tests.simulation.watchers import READY, UNREADY, add_watcher, claim
-from tests.simulation.zone_transfers import transfer
 from tests.support.dns.signed_zones import texts, validate
 
 ZONE = "example.com"

@@ -1,7 +1,7 @@
 """A node that starts late, and can't reach the primary's site yet, doesn't move the cluster (rule 36).
 
-Dublin is the primary and Virginia the standby. Each site has an edge and a Redis. A test that asks an
-edge is a client of that edge, so most of these tests ask only after the link has opened.
+Dublin is the primary and Virginia the standby. Each site has an edge and a Redis. The table of
+situations has the plain cases, with users.
 """
 
 import pytest
@@ -27,7 +27,7 @@ from tests.simulation.trace import NEAREST
 
 FIRST_SITE = ("edge-1", "redis", "dublin")
 SECOND_SITE = ("edge-2", "redis-2", "virginia")
-HOLD_S = 2 * RETURN_TOGETHER_S + SILENT_FAILOVER_S  # a new edge holds a silent primary by then
+HOLD_S = 2 * RETURN_TOGETHER_S + SILENT_FAILOVER_S  # an edge holds a silent primary by then
 MANUAL = {"failback": "manual", "failover_delay": "0s"}
 DELAYED = {"failback": "after 10m"}
 CHECK = {"check": {"type": "http", "path": "/health"}}
@@ -73,25 +73,34 @@ def assert_standby_keeps_the_clients(cluster):
 
 
 @pytest.mark.rule(36)
-def test_a_new_edge_that_is_restarted_before_the_link_opens_holds_nothing(new_cluster):
+def test_an_edge_that_has_never_reached_the_primary_pages_and_waits_for_a_drain(new_cluster):
     cluster = prepare(new_cluster, **MANUAL)
-    start_first_site(cluster)
+    cluster.start(*SECOND_SITE, "virginia-web-1", "webhook")
+    cluster.until(lambda: cluster.notified("mass_failure"), within_s=40, poll_s=1)
+    assert cluster.resolve(edge="edge-2") == PRIMARY[:1]
+    assert "run `gslb drain dublin`" in cluster.output("status", on="edge-2", exit_code=1)
+    cluster.output("drain", "dublin", on="edge-2")
+    cluster.until(lambda: cluster.resolve(edge="edge-2") == ["virginia"], within_s=2)
+
+
+def test_an_edge_that_restarts_after_it_has_seen_the_loss_fails_over_by_itself(new_cluster):
+    cluster = prepare(new_cluster, failback="manual")
+    start(cluster)
+    cluster.wait(RETURN_TOGETHER_S)
+    with cluster.power_off("dublin"):
+        cluster.wait(2 * SILENT_FAILOVER_S)
+        for _ in range(2):
+            restart(cluster, "edge-2")
+        cluster.until(lambda: cluster.resolve(edge="edge-2") == ["virginia"], 2 * HOLD_S, poll_s=1)
+
+
+def test_an_edge_that_is_restarted_before_its_link_returns_shares_no_hold(new_cluster):
+    cluster = prepare(new_cluster, **MANUAL)
+    start(cluster)
     with cut(cluster, FIRST_SITE, SECOND_SITE):
-        cluster.start(*SECOND_SITE)
         wait_for_hold(cluster)
         restart(cluster, "edge-2")
         cluster.wait(SILENT_FAILOVER_S)
-    assert_primary_keeps_its_clients(cluster)
-
-
-def test_a_new_edge_holds_nothing_although_the_configuration_lists_no_edges(new_cluster):
-    cluster = prepare(new_cluster, **MANUAL)
-    cluster.file("gslb.yaml").set("edges", {})
-    cluster.file("gslb.yaml").update("edge", dns={"listen": ["0.0.0.0:53"]})
-    start_first_site(cluster)
-    with cut(cluster, FIRST_SITE, SECOND_SITE):
-        cluster.start(*SECOND_SITE)
-        wait_for_hold(cluster)
     assert_primary_keeps_its_clients(cluster)
 
 

@@ -27,10 +27,10 @@ from tests.simulation.helpers import (
     region_status,
     share_cookie_key,
     start,
+    transfer,
 )
 from tests.simulation.programs import HTTP_PORT, Server
 from tests.simulation.trace import NEAREST
-from tests.simulation.zone_transfers import transfer
 from tests.support.clusters.sandbox import ROOT
 
 MAIL = "mail.example.com"

@@ -368,7 +368,7 @@ class RulesSection(Section):
     )
     mass_failure: AlertRule = _row(
         AlertRule(for_s=10.0, level="page"),
-        "regions keep their state, because all fail at once",
+        "regions keep their clients, because all fail at once, or a new edge has never reached the primary",
         RuleTraits(is_timeout=True),
     )
     target_unresolved: AlertRule = _row(

@@ -19,7 +19,7 @@ from gslb.health.overrides import (
     is_automatic,
     requested_state,
 )
-from gslb.model import Service, State, Status, service_key
+from gslb.model import OverrideTarget, Service, State, Status, service_key
 from gslb.model.problems import Aspect, Problem, Subject
 
 FORGOTTEN_AFTER_S = 86_400
@@ -144,6 +144,17 @@ def failback_pending(active: Iterable[Override], status: Status, now_ms: int) ->
             headline = f"{override.target} passes its checks, but is held for manual failback"
             remedy = "undrain it only when its data is up to date"
             yield Problem("override_stale", subject, headline, (remedy,))
+
+
+def unwitnessed_losses(keys: Iterable[str]) -> Iterator[Problem]:
+    """Report the regions of these `service@region`, which keep their clients until somebody acts."""
+    for region in sorted({OverrideTarget.parse(key).region for key in keys}):
+        headline = f"Clients stay in {region}, although it can't be reached"
+        details = (
+            "it hasn't answered since the start of {nodes}, so the link may not be open yet",
+            f"if the region is lost, run `gslb drain {region}`",
+        )
+        yield Problem("mass_failure", Subject(region=region, aspect="start"), headline, details)
 
 
 def only_held_left(

@@ -611,9 +611,9 @@ GUARDS = [
     Guard(
         36,
         "gslb/control/overrides/failback_monitor.py",
-        "has_heard_edge or observation.last.answered_at is None",
-        "has_heard_edge",
-        f"{LATE_START_TESTS} -k lists_no_edges",
+        "self._unwitnessed = lost - self._delayed",
+        "self._unwitnessed = set()",
+        f"{LATE_START_TESTS} -k never_reached",
     ),
     Guard(
         36,
