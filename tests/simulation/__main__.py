@@ -54,7 +54,10 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--no-shrink", action="store_true", help="only report failed scenarios")
     parser.add_argument("--json", action="store_true", help="print a JSON object for each run")
     parser.add_argument("--record", action="store_true", help="write tests/recordings/VERSION")
-    return parser.parse_args()
+    options = parser.parse_args()
+    if options.control and options.situations is None:
+        parser.error("--control needs --situations")
+    return options
 
 
 def main() -> int:

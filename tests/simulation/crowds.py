@@ -53,6 +53,7 @@ class Crowd:
         repeats: How often a client sends a write anew after it has given up, as `curl --retry` does.
         hangs_up: Whether they close the connection right after a request, as ffmpeg does.
         body: That of their writes.
+        is_periodic: Whether the requests come at fixed intervals, as those of a monitor do.
         accept: Their `Accept`, if they send one.
         pause_s: From when until when they send nothing.
     """
@@ -77,6 +78,7 @@ class Crowd:
     repeats: int = 0
     hangs_up: bool = False
     body: str = ""
+    is_periodic: bool = False
     accept: str = ""
     pause_s: tuple[float, float] = (0.0, 0.0)
 
@@ -122,7 +124,8 @@ async def _arrive(cluster: Cluster, crowd: Crowd) -> None:
     ]
     visits = []
     at_s = max(crowd.from_s, clock.elapsed_s)
-    while (at_s := at_s + chance.expovariate(crowd.requests_per_s)) < crowd.until_s:
+    next_pause_s = (lambda rate: 1 / rate) if crowd.is_periodic else chance.expovariate
+    while (at_s := at_s + next_pause_s(crowd.requests_per_s)) < crowd.until_s:
         if crowd.pause_s[0] <= at_s < crowd.pause_s[1]:
             continue
         await asyncio.sleep(at_s - clock.elapsed_s)

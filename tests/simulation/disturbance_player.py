@@ -131,7 +131,7 @@ def _crowds(scenario: Disturbance) -> Iterator[Crowd]:
         yield replace(others, networks=1, has_logins=False, write_share=1, hangs_up=True)
     outsider = replace(others, networks=1, first_network=scenario.networks, has_logins=False)
     if scenario.monitor:
-        yield replace(outsider, requests_per_s=0.2, paths=(STATIC_PATH,), patience_s=3)
+        yield replace(outsider, requests_per_s=0.2, paths=(STATIC_PATH,), is_periodic=True)
     if scenario.stranger:
         yield replace(outsider, paths=(scenario.stranger + HEAVY_QUERY,), patience_s=3)
 

@@ -42,6 +42,7 @@ NOTIFICATION_S = 20.0  # from a move to its page: the rule's `for`, and a second
 STALL_PAGE_S = 120.0  # a minute of stalls, 30 s until the first one counts, and the rule's `for`
 RESTART_S = 15.0  # for a new node to check its servers, and to hear the others
 OBSERVED_S = 15.0  # how long a run goes on when all should be over
+LASTING_S = 30.0  # how long it goes on at least after a fault that never ends
 FLAPS = 3
 FLAP_PAUSE_S = 4.0
 
@@ -170,7 +171,7 @@ class Disturbance:
         static: The requests a second for static files.
         polls: Whether the users keep long polls open.
         events: Whether they keep event streams open.
-        monitor: Whether another network asks for a static file every five seconds.
+        monitor: Whether another network asks for a static file exactly every five seconds.
         stranger: A path for which another network asks every second, and leaves without a response.
         uploads: Whether a client writes every second, and closes without waiting for the response.
         patience_s: How long users wait for a page.
@@ -314,7 +315,7 @@ class Disturbance:
             if self.manual or not self.sticky or self.event is Event.FORCE_DOWN:
                 moved_s = min(moved_s, from_s + self.event_s + self._following_s(fault))
         if until_s == math.inf:
-            due_s = moved_s + OBSERVED_S, paged_s, from_s + 2 * OBSERVED_S * (not self.death)
+            due_s = moved_s + OBSERVED_S, paged_s, from_s + LASTING_S
             until_s = max(filter(math.isfinite, due_s))
         frees_reads = self.proxy and fault in OF_NODES
         return Outage(PRIMARY, from_s, until_s, moved_s, paged_s, frees_reads)
@@ -356,13 +357,19 @@ def parse(name: str) -> Disturbance:
     try:
         fault, seconds, *options = name.split(":")
         pairs = (option.partition("=") for option in options)
-        values = {key: types[key] is bool or types[key](text) for key, _, text in pairs}
+        values = {key: _value(types[key], text) for key, _, text in pairs}
         return Disturbance(Fault(fault), float(seconds), **values)
     except (KeyError, ValueError) as error:
         raise SystemExit(
             f"{name!r} is not SEED or FAULT:SECONDS[:OPTION[=VALUE]]...: {error}\n"
             f"faults: {', '.join(Fault)}\noptions: {', '.join(list(types)[2:])}"
         ) from None
+
+
+def _value(kind: type, text: str) -> object:
+    if kind is bool and text:
+        raise ValueError(f"a switch takes no value, such as {text!r}")
+    return kind is bool or kind(text)
 
 
 def generate(seed: int) -> Disturbance:
@@ -483,6 +490,12 @@ UNDETECTED = {
         ),
         "database:110:event=restart:event_s=20:spillover=off:check=tcp:sticky:patience_s=120"
         ":own_hosts:one_redis:seed=187",
+    ),
+    # The rule accepts this price: see QUICK_MAX_S in busy_pool.py.
+    "Static files hide a hung database until a page is requested, or for a minute": Limit(
+        "an_outage_pages",
+        lambda one: one.fault is Fault.DATABASE and one.pages < 1,
+        "database:inf:pages=0:monitor",
     ),
     # The edges that run it don't know the pool's `restart_timeout`: see production.md.
     "A service's check doesn't wait for a restart that shows as an error response": Limit(

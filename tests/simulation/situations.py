@@ -18,7 +18,7 @@ from tests.simulation.disturbances import LATE_STARTS, OF_NODES, PRIMARY, Distur
 from tests.simulation.outcomes import between
 from tests.simulation.trace import Notification, Request, Trace
 
-# The options of each row, unless it has its own. situations_page.py describes them.
+# The options of each row, unless it has its own. The introduction of the page describes them.
 DEFAULT = "usual_s=0.03:pages=4.8:paths=3:writes=0.2:static=3.2:patience_s=30"
 LIMIT_S = 17.0  # the documents say "about 14 s", and this allows one more check
 FAILED_MAX = 0.02  # of the pages, where nobody should notice anything
@@ -36,9 +36,7 @@ class Verdict(StrEnum):
     STAY = "stay"  # no server goes down, and nobody moves
     HIDE = "hide"  # the same, and hardly a page fails
     WAIT = "wait"  # servers may go down, but nobody moves
-    MOVE = (
-        "move"  # users move, and new pages work after the limit; by then, failing servers are down
-    )
+    MOVE = "move"  # within the limit, failing servers are down, users move and new pages work
     EJECT = "eject"  # the same for the first server, but nobody leaves the region
     SHED = "shed"  # the servers work, so they stay up, but spillover may move users
     KEEP = "keep"  # nobody loses a login
@@ -90,13 +88,16 @@ def generate(seed: int) -> Disturbance:
     """Return a row in a random cluster. Consecutive seeds take the rows in turn."""
     rows = [row for row in SITUATIONS.values() if not row.known]
     row = rows[seed % len(rows)]
-    world = disturbances.random_world(row.scenario.fault, random.Random(f"situation {seed}"), seed)
+    chance = random.Random(f"situation {seed}")
+    world = disturbances.random_world(row.scenario.fault, chance, seed)
     own = {option.partition("=")[0] for option in row.options.split(":")}
     if own & {"manual", "spillover"}:  # they exclude each other
         own |= {"manual", "spillover"}
     if row.scenario.fault in LATE_STARTS:  # the front door is at the site that is away
         own.add("proxy")
     varied = {name: getattr(world, name) for name in VARIED if name not in own}
+    if row.scenario.fault in LATE_STARTS:
+        varied["for_s"] = float(chance.randint(5, 120))
     return replace(row.scenario, seed=seed, **varied)
 
 
@@ -172,6 +173,7 @@ def result_of(scenario: Disturbance, trace: Trace) -> Result:
 def mistakes(row: Situation, trace: Trace) -> list[str]:
     """Return what differs from the verdict of a row, and the promises that its run has broken."""
     scenario = row.scenario
+    assert scenario.end_s > scenario.spells[-1].from_s, f"{row.name} ends before its fault"
     result = result_of(scenario, trace)
     servers = [] if scenario.fault in OF_NODES else scenario.topology.servers_of(PRIMARY)
     failing = servers[: scenario.hit or None]
@@ -185,7 +187,7 @@ def mistakes(row: Situation, trace: Trace) -> list[str]:
     recover = f"pages work after {row.limit_s:g} s", result.last_failure_s <= row.limit_s
     work = "nearly all pages work", result.failed <= FAILED_MAX * len(result.pages)
     conditions = {
-        Verdict.STAY: [stay_up, stay, *[work] * scenario.is_served],
+        Verdict.STAY: [stay_up, stay, work] if scenario.is_served else [stay_up, stay],
         Verdict.HIDE: [stay_up, stay, work],
         Verdict.WAIT: [stay],
         Verdict.MOVE: [go_down, move, recover],

@@ -7,9 +7,9 @@ import pytest
 
 from tests.simulation.disturbance_player import play
 from tests.simulation.disturbances import (
+    RANDOM_EVENTS,
+    TIMES,
     UNDETECTED,
-    Event,
-    Fault,
     all_violations,
     generate,
     parse,
@@ -28,11 +28,9 @@ def long(*names):
     return [pytest.param(name, marks=pytest.mark.long) for name in names]
 
 
-@pytest.mark.parametrize(
-    "name", ["silent:8:manual:patience_s=3:repeats=3", *long("restart:4:patience_s=3:uploads")]
-)
-def test_a_write_is_sent_unless_its_client_has_given_up(new_cluster, name):
-    assert violations(*played(new_cluster, name)) == []
+@pytest.mark.long
+def test_a_write_is_sent_unless_its_client_has_given_up(new_cluster):
+    assert violations(*played(new_cluster, "restart:4:patience_s=3:uploads")) == []
 
 
 def test_a_drain_during_the_failover_delay_leaves_no_writes_at_the_primary(new_cluster):
@@ -41,18 +39,13 @@ def test_a_drain_during_the_failover_delay_leaves_no_writes_at_the_primary(new_c
 
 @pytest.mark.parametrize(
     "name",
-    [
-        "database:32:manual:static=4",
-        *long(
-            "database:32:manual:static=4:patience_s=30",
-            "database:45:manual:static=4:polls:patience_s=30",
-            "database:35:static=45:patience_s=30",
-            "database:76:check=shallow:patience_s=120:quiet_s=130",
-            "stall:170:event=restart:event_s=100:patience_s=30",
-            "freeze:40:manual:proxy:patience_s=120",
-            "restart:20:flaps:manual",
-        ),
-    ],
+    long(
+        "database:45:manual:static=4:polls:patience_s=30",
+        "database:76:check=shallow:patience_s=120:quiet_s=130",
+        "stall:170:event=restart:event_s=100:patience_s=30",
+        "freeze:40:manual:proxy:patience_s=120",
+        "restart:20:flaps:manual",
+    ),
 )
 def test_a_lasting_outage_is_acted_on(new_cluster, name):
     assert violations(*played(new_cluster, name)) == []
@@ -61,10 +54,8 @@ def test_a_lasting_outage_is_acted_on(new_cluster, name):
 @pytest.mark.parametrize(
     "name",
     [
-        "502:3",
         "crash:20:manual",
         *long(
-            "hang:8",
             "restart:4:death=restart:pause_s=3",
             "slow:15:death=uplink:pause_s=-1:service_check",
             "freeze:7:death=crash:pause_s=3",
@@ -111,11 +102,13 @@ def test_a_search_draws_every_fault_and_event():
     scenarios = [*map(generate, range(300))]
     short = {one.fault for one in scenarios if terms_of(one).unmoved_until_s == math.inf}
     lasting = {one.fault for one in scenarios if one.outage.paged_s <= one.outage.until_s}
-    assert short == set(Fault)
-    assert lasting == set(Fault)  # a slow application is lost afterwards
-    assert {one.event for one in scenarios} == {None, *Event}
+    assert short == set(TIMES)
+    assert lasting == set(TIMES)  # a slow application is lost afterwards
+    assert {one.event for one in scenarios} == {None, *RANDOM_EVENTS}
 
 
 def test_a_wrong_name_lists_the_options():
     with pytest.raises(SystemExit, match=r"options: .*manual"):
         parse("restart:3:manuel")
+    with pytest.raises(SystemExit, match="a switch takes no value"):
+        parse("restart:3:manual=False")

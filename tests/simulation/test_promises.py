@@ -35,6 +35,7 @@ EXECUTED = Execution(at_s=40, sent_s=40, write=1, region=A)
 AT_STANDBY = Execution(at_s=30, sent_s=30, write=2, region=B)
 PAGE = Notification(40, "edge-1", "firing", "error_rate", A, "f1")
 RESOLVED = replace(PAGE, at_s=60, status="resolved")
+AT_HOME = Answer(30, "edge-2", NEAREST, "berlin", "NOERROR", (A,), ttl_s=10)
 UNDRAIN = Command(35, 35, "edge-1", ("undrain", A), 0, "")
 
 
@@ -117,6 +118,11 @@ CASES = {
         Trace(requests=[MOVED]),
         [{"requests": [READ]}, {"unmoved_until_s": 30}],
     ),
+    "served_users_stay": (
+        replace(NOTHING, served=A),
+        Trace(answers=[replace(AT_HOME, regions=(B,))]),
+        [{"answers": [AT_HOME]}, {"served": ""}],
+    ),
     "short_faults_page_nobody": (
         CALM,
         Trace(notifications=[PAGE]),
@@ -138,6 +144,18 @@ def test_a_promise_tells_a_wrong_ledger_from_a_right_one(name):
             assert violated(replace(terms, **repair), trace) == [], repair
         else:
             assert violated(terms, replace(trace, **repair)) == [], repair
+
+
+def test_served_users_must_neither_be_forwarded_nor_lose_their_region_to_a_hold():
+    for trace in Trace(requests=[MOVED]), Trace(notifications=[replace(PAGE, rule="region_held")]):
+        assert violated(replace(NOTHING, served=A), trace) == ["served_users_stay"]
+
+
+def test_a_standby_that_is_replaced_must_stop_writing_too():
+    writes = [AT_STANDBY, Execution(35, 35, 3, "mumbai")]
+    assert violated(MANUAL, Trace(executions=writes)) == []
+    late = Trace(executions=[*writes, replace(EXECUTED, region=B)])
+    assert violated(MANUAL, late) == ["a_former_primary_executes_no_writes"]
 
 
 # Promise 5
