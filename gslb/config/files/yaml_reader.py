@@ -175,8 +175,8 @@ def read(file: str, data: bytes) -> Document:
     document = Document(file, YamlMapping(1))
     try:
         text = _decode(data)
-        # Try the compiled parser first, if ruamel.yaml.clib is installed: it is 25 times as fast.
-        # After an error, parse the file again in pure Python, which gives better messages.
+        # Try the default parser first, which is 25 times as fast if ruamel.yaml.clib is installed.
+        # After an error, parse the file again with our pure one, which gives better messages.
         try:
             tree = _Builder(document, YAML(typ="safe").parse(text)).document()
         except (YAMLError, ValueError):
@@ -226,8 +226,8 @@ class _TabsAsSpaces(Reader):
         return self._with_spaces[position]
 
 
-def pure_yaml() -> YAML:
-    """Return the pure Python parser, for one string."""
+def new_pure_parser() -> YAML:
+    """Return a pure Python parser. Use it once, and for a `str`: it caches the whole text."""
     yaml = YAML(typ="safe", pure=True)
     yaml.Reader = _TabsAsSpaces
     return yaml
@@ -237,7 +237,7 @@ def _pure_events(text: str) -> Iterator[Event]:
     """Yield the events of the pure Python parser, converting its errors to `_FatalError`."""
     line = 1
     try:
-        for event in pure_yaml().parse(text):
+        for event in new_pure_parser().parse(text):
             line = event.start_mark.line + 1
             yield event
     except MarkedYAMLError as error:

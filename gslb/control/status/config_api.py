@@ -12,7 +12,7 @@ from gslb.admin.config_responses import ActiveConfig, AdminUrls, configured_node
 from gslb.admin.handlers import Operations
 from gslb.admin.operators import CONFIG
 from gslb.config.files.texts import Revision
-from gslb.config.files.yaml_reader import pure_yaml
+from gslb.config.files.yaml_reader import new_pure_parser
 from gslb.control.plans.component import Plans
 from gslb.runtime.component import Component
 
@@ -64,7 +64,7 @@ def _redacted(revision: Revision) -> str:
 
 def _without_secret_fields(text: str) -> str:
     """Replace the values of secret header fields in valid YAML, which stays a valid configuration."""
-    replacements = dict(_secret_fields(pure_yaml().compose(text)))
+    replacements = dict(_secret_fields(new_pure_parser().compose(text)))
     parts = []
     position = 0
     for node in sorted(replacements, key=lambda node: node.start_mark.index):

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from ruamel.yaml.nodes import CollectionNode, MappingNode, Node
 
-from gslb.config.files.yaml_reader import pure_yaml
+from gslb.config.files.yaml_reader import new_pure_parser
 from gslb.errors import GslbError
 from gslb.tools.yaml_values import flow
 
@@ -95,7 +95,7 @@ class YamlText:
             self._replace(start, end, "")  # YAML allows a comma after the last entry
 
     def _find(self, path: Sequence[str]) -> Node | None:
-        node: Node | None = pure_yaml().compose(self.text)
+        node: Node | None = new_pure_parser().compose(self.text)
         for key in path:
             node = next((entry.value for entry in _entries(node) if entry.name == key), None)
         return None if node is None or node.tag == "tag:yaml.org,2002:null" else node

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from ruamel.yaml import YAML
 from ruamel.yaml.error import YAMLError
 
-from gslb.config.files.yaml_reader import DEPTH_MAX, Document, dotted, pure_yaml, read
+from gslb.config.files.yaml_reader import DEPTH_MAX, Document, dotted, new_pure_parser, read
 from gslb.config.yaml_tree import YamlMapping, YamlSequence
 from tests.support.measuring.cpu_time import cpu_s
 
@@ -264,7 +264,7 @@ def events(text, *, pure):
                 getattr(event, "anchor", None),
                 event.start_mark.line if getattr(event, "value", None) != "" else 0,
             )
-            for event in (pure_yaml() if pure else YAML(typ="safe")).parse(text)
+            for event in (new_pure_parser() if pure else YAML(typ="safe")).parse(text)
         ]
     except (YAMLError, ValueError):
         return None
