@@ -101,7 +101,7 @@ class Proxy:
         wall_clock: Returns Unix time, as other nodes have it.
         others: The cells of the other workers.
         rate_limits: The counters of the node's rate limits.
-        wake: Makes another worker, by its index in `others`, call `serve_queues` soon.
+        wake: Makes another worker, by its index in `others`, call `wake_up` soon.
         default_buffer_bytes: `buffers.memory`, if that isn't configured.
         spool_directory: The place for the temporary files of bodies; by default, the system's.
         clients: The connections of all listeners of the worker; by default, only the proxy's.
@@ -432,10 +432,15 @@ class Proxy:
     def serve_queues(self) -> None:
         """Send waiting requests to servers that have free slots by now."""
         for pool in self.pools.values():
-            if pool.queue is not None and pool.queue.has_parked:
-                pool.resume_parked()
             if pool.queue is not None:
                 pool.queue.serve()
+
+    def wake_up(self) -> None:
+        """Take the free slots, or the room under a concurrency limit, that another worker has left."""
+        for pool in self.pools.values():
+            if pool.queue is not None and pool.queue.has_parked:
+                pool.resume_parked()
+        self.serve_queues()
 
     def certify(self, keys: TlsSecrets) -> None:
         """Use these certificates and authorities for new connections to servers."""

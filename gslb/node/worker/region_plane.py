@@ -141,7 +141,7 @@ class RegionPlane(DataPlane):
         """Serve the queued requests, because another worker has signalled that a server is free."""
         os.eventfd_read(self._row.event)
         if self._proxy is not None:
-            self._proxy.serve_queues()
+            self._proxy.wake_up()
 
     def take(self, message: Message) -> None:
         proxy = self._proxy

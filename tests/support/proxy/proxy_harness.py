@@ -168,7 +168,7 @@ async def two_workers(start, plan):
     for worker, other in (pair, pair[::-1]):
         worker.proxy.pools["web"].inflight._others = (other.counters.cells,)
         worker.proxy.runtime.wake = lambda _, other=other: other.proxy.runtime.loop.call_soon(
-            other.proxy.serve_queues
+            other.proxy.wake_up
         )
     return pair
 

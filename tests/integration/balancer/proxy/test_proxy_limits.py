@@ -271,7 +271,7 @@ async def test_the_backlogs_of_two_workers_take_turns_under_a_concurrency_limit(
         proxy = worker.proxy
         proxy._timer.cancel()  # a sweep would take the room out of turn
         proxy.pools["web"].inflight._others = (other.counters.cells,)
-        proxy.runtime.wake = lambda _, to=other.proxy: to.runtime.loop.call_soon(to.serve_queues)
+        proxy.runtime.wake = lambda _, to=other.proxy: to.runtime.loop.call_soon(to.wake_up)
         proxy.limiter.concurrency["one"]._other_workers = (other.counters.cells,)
         proxy.limiter.concurrency["one"].backlog_arrived(600.0, proxy.runtime.clock())
 
