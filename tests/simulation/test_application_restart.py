@@ -323,7 +323,7 @@ def test_without_spillover_one_served_client_keeps_no_pool_up(new_cluster, are_m
     cluster = running(new_cluster, spillover="off")
     SteadyClient(cluster, "dublin")
     start_crowds(cluster, Crowd("dublin", 2, from_s=0, paths=("/page",)))
-    cluster.servers[APP].delay_s = 0.8  # a quick response would excuse nothing
+    cluster.servers[APP].delay_s = 0.8  # quick responses would count only for a minute
     cluster.servers[APP].stuck_paths = ["/health"] if are_most_served else ["/health", "/page"]
     cluster.wait(UNPASSED_MAX_S - SERVER_DOWN_S)
     assert not has_failed_over(cluster)

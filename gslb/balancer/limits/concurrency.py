@@ -12,6 +12,8 @@ from gslb.common.telemetry import Cells
 
 # Servers that use 90 % of their limit need this many times the length of a wait to catch up.
 CATCH_UP_FACTOR = 10
+# A backlog that shrinks takes less time than it took to build up, but workers don't take turns evenly.
+TIMEOUT_FACTOR = 2
 
 
 class ConcurrencyLimiter:
@@ -77,12 +79,8 @@ class ConcurrencyLimiter:
             self._backlog_s = waited_s
 
     def new_request_timeout_s(self, now: float) -> float:
-        """How long a new request may wait for room: 0, unless a backlog may have taken it.
-
-        A backlog that shrinks takes less time than it took to build up. The factor allows for
-        workers that don't take turns evenly.
-        """
-        return 2 * self._backlog_s if now < self._catch_up_until else 0.0
+        """How long a new request may wait for room: 0, unless a backlog may have taken it."""
+        return TIMEOUT_FACTOR * self._backlog_s if now < self._catch_up_until else 0.0
 
     def wait_timed_out(self) -> None:
         """Refuse new requests at once again: the servers aren't catching up."""

@@ -300,7 +300,7 @@ class Limiter:
                 limiter.backlog_arrived(waited_s, now)
             timeout_s = waited_s + (pool.state.pool.queue or Queue()).timeout_s
         elif (timeout_s := limiter.new_request_timeout_s(now)) and pool.can_park:
-            exchange.stopped_by(limiter)
+            exchange.blocked_by(limiter)
         else:
             return None
 

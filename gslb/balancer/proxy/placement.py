@@ -249,6 +249,7 @@ class RequestPlacement(NamedTuple):
         return RequestPlacement(PARKED, history)
 
     def limits_resumed(self) -> RequestPlacement:
+        """Undo the `has_passed_limits` of `parked`: the later limits haven't counted the request."""
         return self._replace(history=self.history._replace(has_passed_limits=False))
 
     def resumed(self) -> RequestPlacement:

@@ -232,15 +232,16 @@ def states_for(
     service: str,
     regions: Iterable[Region],
     *,
-    may_try: bool = False,
+    can_take_back: bool = False,
 ) -> dict[str, State]:
     """Return the states of a service's regions for a session, by name.
 
     A draining region that the session has to leave counts as DOWN. So does the standby of a manual
     failback: an old cookie must not take writes there.
 
-    With `may_try`, a drained region that only lacks servers counts as DRAINING: they may be drained,
-    too, and still have their sessions. That is for a region, which gets the request back otherwise.
+    With `can_take_back`, a drained region that only lacks servers counts as DRAINING, because they
+    may be drained, too, and still have their sessions. Only a region passes this: it gets the request
+    back if there really is no server. The front door can't take back a redirect.
     """
     unit = session_unit(session.id)
     states = {}
@@ -252,7 +253,7 @@ def states_for(
             states[region.name] = State.UNKNOWN
         elif unit < health.session_share:
             states[region.name] = (
-                health.displayed_state if may_try and health.lacks_servers else health.state
+                health.displayed_state if can_take_back and health.lacks_servers else health.state
             )
         else:
             states[region.name] = State.DOWN

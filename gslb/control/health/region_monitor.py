@@ -181,7 +181,7 @@ class RegionMonitor(Component):
         self.health.shared_hosts = shared_hosts(self._plans.config)
         self._weights.configure(plan, external=rules.keys(), mirrors=self._mirrors)
         self.addresses.reach.keep(regions)
-        self._outages.seen_up.intersection_update(regions)
+        self._outages.keep_only(regions)
         hosts = {name: urlsplit(region.url).hostname or "" for name, region in regions.items()}
         self._url_addresses = {name: host for name, host in hosts.items() if parse_address(host)}
         self._active_passive = {
@@ -556,7 +556,7 @@ class RegionMonitor(Component):
         own = snapshot.plan.own_host.address
         for name in self.health.own_failures():
             observation = self.health.observations[name]
-            if observation.answered or observation.last.answered_at is not None:
+            if observation.was_reached:
                 continue
             is_running = name in self.health.split or self.health.self_report(name, snapshot.now)
             for address in snapshot.plan.regions[name].ipv4:

@@ -130,7 +130,7 @@ class ServiceMonitor(Component):
             self._regions.observers,
             always_checked,
         )
-        self._outages.seen_up &= {service_key(*pair) for pair in checked_as}
+        self._outages.keep_only(service_key(*pair) for pair in checked_as)
         self._reachable = self._find_reachable_addresses()
         self._set_targets()
 
@@ -406,12 +406,12 @@ class ServiceMonitor(Component):
                 is_down = OverrideTarget(region.name, service=name) in self._down_services
                 states[key] = State.DOWN if is_down else State.UP
                 pair = name, region.name
-                own = self.health.observations.get(self.health.shared.get(pair, pair))
-                passes_here = own is not None and own.tracker.state is State.UP
-                if passes_here or own is None:  # not every edge runs every check
+                own = self.health.observation_of(pair)
+                is_up_here = own is not None and own.tracker.state is State.UP
+                if is_up_here or own is None:  # not every edge runs every check
                     passing.append(key)
                 # When a link opens, the old votes from its other end outvote this node for a moment.
-                if is_down and not passes_here and (is_only_observer or self.health.agreed(*pair)):
+                if is_down and not is_up_here and (is_only_observer or self.health.agreed(*pair)):
                     agreed.append(key)
         return self._outages.observe(states, agreed, passing)
 

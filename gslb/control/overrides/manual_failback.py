@@ -169,7 +169,7 @@ class ServingRegions:
         failovers_in_s: See Status.
         undecided: The `service@region` of `by_service` whose state is unknown. They keep their
             clients for the delay, so that a standby that answers sooner doesn't get them. Those
-            that are `unwitnessed` keep them without a limit.
+            that are `never_reached` keep them without a limit.
     """
 
     by_service: dict[str, tuple[str, ...]] = field(default_factory=dict)
@@ -234,7 +234,7 @@ class ServingRegions:
         *,
         is_isolated: bool,
         expiring: Collection[str] = (),
-        unwitnessed: Collection[str] = (),
+        never_reached: Collection[str] = (),
     ) -> list[str]:
         """Return the regions and `service@region` to hold, because this Status moves their clients.
 
@@ -245,20 +245,20 @@ class ServingRegions:
             now: The time in seconds.
             is_isolated: This edge reaches no region, so the states are only the last known ones.
             expiring: The `service@region` whose override expires. They are held if they are down then.
-            unwitnessed: The lost `service@region` that this edge hasn't seen fail. They keep their clients.
+            never_reached: The lost `service@region` that this edge hasn't seen fail. They keep their clients.
         """
         self._draining_since = {
             key: self._draining_since.get(key, now) for key in self._self_draining(services, status)
         }
-        status = _with_patience(status, unwitnessed)
-        failing_since = {key: at for key, at in failing_since.items() if key not in unwitnessed}
+        status = _with_patience(status, never_reached)
+        failing_since = {key: at for key, at in failing_since.items() if key not in never_reached}
         self._count_down(services, status, failing_since, now)
         self._undecided_until = {
             key: self._undecided_until.get(key, now + max(delay_s, RETURN_TOGETHER_S))
             for key, delay_s in self._unknown(services, status)
         }
         self.undecided = {key for key, until in self._undecided_until.items() if now < until}
-        self.undecided.update(unwitnessed)
+        self.undecided.update(never_reached)
         status = _with_patience(status, self.undecided)
         kept = _with_patience(status, self.failovers_in_s)
         before, self.by_service = self.by_service, {}

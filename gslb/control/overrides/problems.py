@@ -146,7 +146,7 @@ def failback_pending(active: Iterable[Override], status: Status, now_ms: int) ->
             yield Problem("override_stale", subject, headline, (remedy,))
 
 
-def unwitnessed_losses(keys: Iterable[str]) -> Iterator[Problem]:
+def never_reached_regions(keys: Iterable[str]) -> Iterator[Problem]:
     """Report the regions of these `service@region`, which keep their clients until somebody acts."""
     for region in sorted({OverrideTarget.parse(key).region for key in keys}):
         headline = f"Clients stay in {region}, although it can't be reached"

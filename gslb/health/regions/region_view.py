@@ -120,6 +120,11 @@ class RegionObservation:
     has_stalled: bool = False
 
     @property
+    def was_reached(self) -> bool:
+        """Whether the region responds now, or has passed a probe since this node started."""
+        return self.answered or self.last.answered_at is not None
+
+    @property
     def usual_s(self) -> float:
         """How long a probe takes if no packet is lost."""
         return self.durations.seconds or 0.0

@@ -122,6 +122,10 @@ class LostRegions:
         """Restore the regions that went down in the node's last run, after it had seen them up."""
         self.names, self.seen_up = set(names), set(names)
 
+    def keep_only(self, names: Iterable[str]) -> None:
+        """Forget that it has seen any other region up, because those were removed."""
+        self.seen_up.intersection_update(names)
+
     def observe(
         self, states: Mapping[str, State], agreed: Collection[str], passing: Iterable[str]
     ) -> list[str]:

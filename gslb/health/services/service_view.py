@@ -411,24 +411,28 @@ class ServiceHealth:
             return status
         return replace(status, reason=f"{status.reason}; {last_probe}")
 
+    def observation_of(self, pair: Pair) -> ServiceObservation | None:
+        """Return this node's results for a service in a region, which may share its check."""
+        return self.observations.get(self.shared.get(pair, pair))
+
     def passes(self, pair: Pair) -> bool:
         """Whether this node's last check has passed."""
-        observation = self.observations.get(self.shared.get(pair, pair))
+        observation = self.observation_of(pair)
         return observation is not None and bool(observation.ok)
 
     def responds(self, pair: Pair) -> bool:
         """Whether this node's last check got a response, even a wrong one."""
-        observation = self.observations.get(self.shared.get(pair, pair))
+        observation = self.observation_of(pair)
         return observation is not None and observation.ok is not None and observation.responded
 
     def is_recovering(self, pair: Pair) -> bool:
         """Whether this node sees a service down, although its last check has passed."""
-        observation = self.observations.get(self.shared.get(pair, pair))
+        observation = self.observation_of(pair)
         return observation is not None and observation.tracker.recovering
 
     def is_out_of_reach(self, pair: Pair) -> bool:
         """Whether this node has tried a check, and seems to have no path to its target."""
-        observation = self.observations.get(self.shared.get(pair, pair))
+        observation = self.observation_of(pair)
         if observation is None:
             return False
         is_silent = observation.tracker.state is State.DOWN and not observation.has_ever_responded
@@ -441,10 +445,7 @@ class ServiceHealth:
         outage. The check of one region passes first, and for a moment that seems to be the only
         leader. The caller keeps the last leader while this is true.
         """
-        failed, passed = (
-            self.observations.get(self.shared.get((service, region), (service, region)))
-            for region in (failing, passing)
-        )
+        failed, passed = (self.observation_of((service, region)) for region in (failing, passing))
         if failed is None or passed is None:  # other nodes run these checks
             return False
         if failed.tracker.recovering:

@@ -611,8 +611,8 @@ GUARDS = [
     Guard(
         36,
         "gslb/control/overrides/failback_monitor.py",
-        "self._unwitnessed = lost - self._delayed",
-        "self._unwitnessed = set()",
+        "self._never_reached = lost - self._delayed",
+        "self._never_reached = set()",
         f"{LATE_START_TESTS} -k never_reached",
     ),
     Guard(

@@ -198,7 +198,7 @@ def _to_session(
     service = query.site.service
     states = {here: State.DRAINING if status.draining else State.UP}
     others = regions.rule.services[service].regions
-    states |= states_for(purpose.session, status, service, others, may_try=True)
+    states |= states_for(purpose.session, status, service, others, can_take_back=True)
     permitted = regions.permitted(query.site, query.client)
     states = {name: states[name] for name in states if permitted is None or name in permitted}
 
