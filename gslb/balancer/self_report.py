@@ -30,7 +30,8 @@ def self_report(
 
     `state` is one of:
 
-    - "draining" if the node drains. If it would otherwise be "no_servers", `has_servers` is false.
+    - "draining" if the node drains. If it would otherwise be "no_servers", `has_servers` is false,
+      unless the servers are only drained, too: other regions would take over their sessions.
     - "no_servers" if none of the routes that take all requests for their hosts has a usable server.
       If there is no such route, all pools count. Without region failover, one of them without a
       usable server is enough, because nobody would serve its clients. If no route has a pool, the
@@ -75,7 +76,7 @@ def reported_state(
     balancer: Balancer, status: Status, *, is_stopping: bool = False
 ) -> dict[str, object]:
     """Return `state` and `has_servers` of the self-report."""
-    can_serve = has_servers(balancer, status)
+    can_serve = status.keeps_sessions or has_servers(balancer, status)
     if status.draining or is_stopping:
         return (
             {"state": "draining"} if can_serve else {"state": "draining", HAS_SERVERS.name: False}

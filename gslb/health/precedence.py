@@ -100,6 +100,4 @@ def combine(
     if row.forced is None:
         return replace(health, state=row.state, reason=reason, changes_in_s=0.0)
     # Votes and doubts are left out, because they would shorten TTLs although nothing can change.
-    return RegionStatus(
-        row.state, reason, row.forced, session_share=share, lacks_servers=health.lacks_servers
-    )
+    return RegionStatus(row.state, reason, row.forced, session_share=share)

@@ -143,7 +143,6 @@ class RegionStatus:
         session_share: The share of its sessions that a draining region still serves.
         votes: How many observers see it up, and how many vote.
         is_only_slow: Whether it is down although it accepts this node's probes, which time out.
-        lacks_servers: Whether its nodes say that they have no server. Drained ones may still run.
     """
 
     state: State
@@ -154,7 +153,6 @@ class RegionStatus:
     session_share: float = 1.0
     votes: tuple[int, int] = (0, 0)
     is_only_slow: bool = False
-    lacks_servers: bool = False
 
     @property
     def displayed_state(self) -> State:
@@ -208,6 +206,8 @@ class Status:
         last_resort: The regions to answer with, for each service that has no usable region
             (health/regions/last_resort.py).
         draining: Whether this node is draining.
+        keeps_sessions: Whether its region is drained, and its servers still pass their checks. They
+            serve their sessions then, even if they are drained, too.
         is_withdrawn: Whether it leaves its clients to the other nodes of its region
             (health/regions/serving.py). Unlike with `draining`, it forwards none to another region.
         awaits_servers: Whether it has just started, and may lack the changes of servers that the
@@ -280,6 +280,7 @@ class Status:
     keep_open: Mapping[str, bool] = field(default_factory=dict)
     drill: DrillStep | None = None
     passed_drills: frozenset[str] = frozenset()
+    keeps_sessions: bool = False
     is_withdrawn: bool = False
     awaits_servers: bool = False
     failovers_in_s: Mapping[str, int] = field(default_factory=dict)

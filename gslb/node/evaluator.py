@@ -169,7 +169,8 @@ class StatusEvaluator:
         if self._context.role == "region":
             unable_because = "it is stopping" if components.presence.is_leaving else fault
             is_withdrawn = components.serving.evaluate(overrides.of_node(), unable_because, now)
-            status = replace(status, is_withdrawn=is_withdrawn)
+            keeps_sessions = own_drain is not None and components.servers.could_serve(status)
+            status = replace(status, is_withdrawn=is_withdrawn, keeps_sessions=keeps_sessions)
             status = replace(status, unreachable_primaries=components.primaries.evaluate(now))
 
         # Each of the following steps needs the results of those before it.

@@ -480,10 +480,7 @@ def steering_key(status: Status) -> tuple[object, ...]:
     keeps its generation as long as this key doesn't change.
     """
     regions, services = (
-        {
-            name: (one.changes_in_s, one.session_share, one.is_only_slow, one.lacks_servers)
-            for name, one in statuses
-        }
+        {name: (one.changes_in_s, one.session_share, one.is_only_slow) for name, one in statuses}
         for statuses in (status.regions.items(), status.services.items())
     )
     leaders = {

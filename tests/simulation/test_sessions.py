@@ -10,7 +10,6 @@ from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     FAILOVER_S,
     RETURN_S,
-    SERVERS_LOST_S,
     SPREAD_S,
     configure,
     dns_region,
@@ -25,7 +24,7 @@ from tests.simulation.helpers import (
 from tests.simulation.http_clients import Browser, request
 from tests.simulation.network import network
 from tests.simulation.processes import clock
-from tests.simulation.programs import HTTP_PORT, REDIS_PORT, Store
+from tests.simulation.programs import REDIS_PORT, Store
 
 POOL = "balancer/pools/web"
 LATER_S = 8
@@ -109,11 +108,6 @@ def test_the_front_door_finds_the_region_of_a_learned_session_by_a_domain_cookie
     assert redirect_region("") == "virginia"
     assert redirect_region(user.cookie_header) == "dublin"
     assert redirect_region(f"SID={user.cookies['SID']}") == "virginia"
-
-    # Unlike a region, it couldn't take the request back from one that turns out to have no server.
-    cluster.output("drain", "dublin")
-    cluster.kill("dublin-web-1")
-    cluster.until(lambda: redirect_region(user.cookie_header) == "virginia", SERVERS_LOST_S)
 
 
 def test_only_the_loss_of_their_region_logs_users_out_and_failback_decides_about_the_return(
@@ -214,31 +208,27 @@ def test_a_region_with_a_wrong_clock_logs_nobody_out(new_cluster):
             assert user.visit("dublin", "virginia", "dublin") == 1
 
 
-@pytest.mark.parametrize("has_other_pool", [False, True])
-def test_a_drained_region_keeps_its_sessions_while_its_servers_run(new_cluster, has_other_pool):
-    """With another pool, the region still has servers, and only the service's check fails."""
+@pytest.mark.parametrize("are_servers_drained", [False, True])
+@pytest.mark.parametrize("stop", ["kill", "freeze"])
+def test_a_session_leaves_a_drained_region_for_good_when_its_servers_stop(
+    new_cluster, stop, are_servers_drained
+):
     cluster = new_cluster(servers_per_region=1)
-    configure(cluster, check={"type": "http", "path": "/health"})
+    configure(cluster)
     share_cookie_key(cluster)
     open_shops(cluster, by="cookie")
-    if has_other_pool:
-        file = cluster.file("dublin.yaml")
-        servers = [{"host": address("virginia-web-1"), "port": HTTP_PORT}]
-        file.add("balancer/pools/wiki", {"servers": servers})
-        wiki = {"match": {"host": "wiki.example.org"}, "pool": "wiki"}
-        file.update("balancer", routes=[wiki, {"match": {}, "pool": "web"}])
     start(cluster)
-    early, late = Browser(cluster), Browser(cluster)
-    early.visit("dublin")
-    late.visit("dublin")
+    user = Browser(cluster)
+    user.visit("dublin")
     cluster.output("drain", "dublin")
-    for command in ("drain", "undrain", "drain"):
-        cluster.output(command, "dublin/web", on="dublin-a")
-        for _ in range(6):
-            cluster.wait(1)
-            assert early.visit("virginia") == 1
+    if are_servers_drained:
+        cluster.output("drain", "dublin/web", on="dublin-a")
+    cluster.wait(3)
+    assert user.visit("virginia") == 1
 
-    for user, lost in ((early, "dublin-web-1"), (late, "dublin")):
-        cluster.kill(lost)
-        cluster.wait(FAILOVER_S)
-        assert (user.visit("virginia", "virginia"), user.server) == (2, "virginia-web-1")
+    getattr(cluster, stop)("dublin-web-1")
+    cluster.wait(20)
+    assert (user.visit("virginia"), user.server) == (2, "virginia-web-1")
+    (cluster.start if stop == "kill" else cluster.thaw)("dublin-web-1")
+    cluster.wait(10)
+    assert (user.visit("virginia"), user.server) == (2, "virginia-web-1")

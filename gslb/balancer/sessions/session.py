@@ -227,21 +227,12 @@ def session_unit(session_id: bytes) -> float:
 
 
 def states_for(
-    session: Session,
-    status: Status,
-    service: str,
-    regions: Iterable[Region],
-    *,
-    can_take_back: bool = False,
+    session: Session, status: Status, service: str, regions: Iterable[Region]
 ) -> dict[str, State]:
     """Return the states of a service's regions for a session, by name.
 
     A draining region that the session has to leave counts as DOWN. So does the standby of a manual
     failback: an old cookie must not take writes there.
-
-    With `can_take_back`, a drained region that only lacks servers counts as DRAINING, because they
-    may be drained, too, and still have their sessions. Only a region passes this: it gets the request
-    back if there really is no server. The front door can't take back a redirect.
     """
     unit = session_unit(session.id)
     states = {}
@@ -252,9 +243,7 @@ def states_for(
         elif health is None:
             states[region.name] = State.UNKNOWN
         elif unit < health.session_share:
-            states[region.name] = (
-                health.displayed_state if can_take_back and health.lacks_servers else health.state
-            )
+            states[region.name] = health.state
         else:
             states[region.name] = State.DOWN
     return states

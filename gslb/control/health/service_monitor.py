@@ -226,7 +226,6 @@ class ServiceMonitor(Component):
             return
         if not probe.ok:
             observation.has_stalled = probe.has_stalled
-            observation.lacks_servers = probe.excerpt == NO_SERVER
         responded = probe.ok or probe.has_replied
         if self.health.record_probe(pair, probe.ok, probe.reason, now, responded=responded):
             self._has_new_results = True

@@ -461,9 +461,7 @@ class RegionHealth:
             # Uptimes follow only actual evidence. An isolated observer can't confirm that a region is up.
             if not silent:
                 up[name] = status.state is State.UP and not (self.isolated or name in drained)
-            if report is SelfReportState.NO_SERVERS:
-                status = replace(status, lacks_servers=True)
-            else:
+            if report is not SelfReportState.NO_SERVERS:
                 status = self._with_failure(name, status)
                 if observation is not None and observation.has_stalled:
                     status = with_slowness(status, observation.tracker)

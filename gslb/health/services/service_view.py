@@ -65,7 +65,6 @@ class ServiceObservation:
     abstains: bool = False  # whether the target is in a network that this node doesn't reach
     passed: PassedProbes = field(default_factory=PassedProbes)
     has_stalled: bool = False  # that of the last check that failed: see ProbeResult
-    lacks_servers: bool = False  # whether that check has reached a node, but no server
 
     @property
     def doubtful(self) -> bool:
@@ -329,8 +328,6 @@ class ServiceHealth:
         )
         if observation is not None and observation.has_stalled:
             status = with_slowness(status, observation.tracker)
-        if observation is not None and observation.lacks_servers:
-            status = replace(status, lacks_servers=True)
         return self._with_last_probe(status, pair, views, own=own)
 
     def _is_unprobed(self, region: str) -> bool:

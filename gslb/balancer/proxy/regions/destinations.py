@@ -197,8 +197,7 @@ def _to_session(
     status, here = regions.status, regions.here
     service = query.site.service
     states = {here: State.DRAINING if status.draining else State.UP}
-    others = regions.rule.services[service].regions
-    states |= states_for(purpose.session, status, service, others, can_take_back=True)
+    states |= states_for(purpose.session, status, service, regions.rule.services[service].regions)
     permitted = regions.permitted(query.site, query.client)
     states = {name: states[name] for name in states if permitted is None or name in permitted}
 
