@@ -82,8 +82,11 @@ class ConcurrencyLimiter:
         """How long a new request may wait for room: 0, unless a backlog may have taken it."""
         return TIMEOUT_FACTOR * self._backlog_s if now < self._catch_up_until else 0.0
 
-    def wait_timed_out(self) -> None:
-        """Refuse new requests at once again: the servers aren't catching up."""
+    def wait_failed(self) -> None:
+        """Refuse new requests at once again: a timeout, or a client that has left, shows overload.
+
+        Otherwise each free place would go to a request whose client is about to give up.
+        """
         self._catch_up_until = 0.0
 
     def enter(self) -> bool:

@@ -294,6 +294,12 @@ class Limiter:
             return None
         clock = self.runtime.clock
         now = clock()
+
+        def is_too_late() -> bool:
+            return exchange.blocking_limit is limiter and not limiter.new_request_timeout_s(clock())
+
+        if is_too_late():
+            return None
         if history.has_passed_limits or exchange.has_waited_elsewhere:
             waited_s = now - history.wait.began if history.wait else 0.0
             if exchange.limit_deadline is None:  # or it may have waited only for a limit
@@ -306,12 +312,12 @@ class Limiter:
 
         deadline = exchange.limit_awaited(now + timeout_s)
         if now >= deadline:
-            limiter.wait_timed_out()
+            limiter.wait_failed()
             return None
 
         def is_held() -> bool:
             limiter.call_on_leave(pool.resume_parked_soon)
-            return limiter.is_full and clock() < deadline
+            return limiter.is_full and clock() < deadline and not is_too_late()
 
         limiter.call_on_leave(pool.resume_parked_soon)
         return Wait(is_held)
