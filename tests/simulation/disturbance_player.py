@@ -41,6 +41,7 @@ from tests.simulation.website import (
     EVENTS_PATH,
     HEAVY_QUERY,
     QUICK_S,
+    SEARCH_PATH,
     STATIC_PATH,
     Behaviour,
     Website,
@@ -119,7 +120,8 @@ def _crowds(scenario: Disturbance) -> Iterator[Crowd]:
         yield replace(users, paths=paths, write_share=scenario.writes, repeats=scenario.repeats)
     others = replace(users, requests_per_s=1, is_measured=False)
     if scenario.static:
-        yield replace(others, requests_per_s=scenario.static, paths=(STATIC_PATH,))
+        files = replace(others, requests_per_s=scenario.static, paths=(STATIC_PATH,))
+        yield replace(files, patience_s=30) if scenario.downloads else files
     if scenario.polls:
         open_s = DROPPED_POLL_S if scenario.poll_s == math.inf else scenario.poll_s
         polls = replace(others, requests_per_s=scenario.networks / open_s, paths=(POLL_PATH,))
@@ -127,6 +129,8 @@ def _crowds(scenario: Disturbance) -> Iterator[Crowd]:
     if scenario.events:
         streams = replace(others, paths=(EVENTS_PATH,), accept="text/event-stream")
         yield replace(streams, requests_per_s=scenario.networks / 10, patience_s=60)
+    if scenario.searches:
+        yield replace(others, paths=(SEARCH_PATH,), patience_s=PATIENCE_S)
     if scenario.uploads:
         yield replace(others, networks=1, has_logins=False, write_share=1, hangs_up=True)
     outsider = replace(others, networks=1, first_network=scenario.networks, has_logins=False)
@@ -156,6 +160,7 @@ def _configure(scenario: Disturbance, cluster: Cluster) -> None:
         website.streams = scenario.streams or scenario.fault is Fault.STALL
         website.flows_s = scenario.flows_s
         website.downloads = scenario.downloads
+        website.part_s = scenario.part_s
         website.poll_s = scenario.poll_s
         cluster.servers[name] = website
     share_cookie_key(cluster)
@@ -197,7 +202,7 @@ def _behaviour(scenario: Disturbance, fault: Fault) -> Behaviour:
         Fault.SLOW: {"page_s": scenario.page_s},
         Fault.STALL: {"stalls": True},
     }
-    now = replace(usual, share=scenario.share, **changes[fault])
+    now = replace(usual, share=scenario.share, search_s=math.inf, **changes[fault])
     if fault is Fault.SLOW and scenario.check_s is not None:
         return replace(now, check_s=scenario.check_s)
     if scenario.check is Check.DEEP:

@@ -28,6 +28,7 @@ from tests.simulation.topology import Topology
 from tests.simulation.trace import Trace
 from tests.simulation.website import (
     JITTER,
+    PART_S,
     QUICK_S,
 )
 
@@ -163,7 +164,7 @@ class Disturbance:
         canary: Whether the first server is in a pool of its own, which gets half of the requests.
         control: Whether gslb does nothing, because the pools have no checks and no spillover.
         usual_s: How long a page takes without the fault.
-        streams: As in a Website, like `flows_s`, `downloads` and `poll_s`.
+        streams: As in a Website, like `flows_s`, `downloads`, `part_s` and `poll_s`.
         networks: Those of the users.
         pages: The requests a second for pages.
         paths: How many different pages there are.
@@ -171,6 +172,7 @@ class Disturbance:
         static: The requests a second for static files.
         polls: Whether the users keep long polls open.
         events: Whether they keep event streams open.
+        searches: Whether they search once a second, which hangs during any fault of the application.
         monitor: Whether another network asks for a static file exactly every five seconds.
         stranger: A path for which another network asks every second, and leaves without a response.
         uploads: Whether a client writes every second, and closes without waiting for the response.
@@ -213,6 +215,7 @@ class Disturbance:
     streams: bool = False
     flows_s: float = 0.0
     downloads: bool = False
+    part_s: float = PART_S
     poll_s: float = POLL_S
     networks: int = 40
     pages: float = 8.0
@@ -221,6 +224,7 @@ class Disturbance:
     static: float = 0.0
     polls: bool = False
     events: bool = False
+    searches: bool = False
     monitor: bool = False
     stranger: str = ""
     uploads: bool = False
@@ -286,7 +290,8 @@ class Disturbance:
     @property
     def harmless_s(self) -> float:
         is_too_slow = self.fault is Fault.SLOW and not replace(self, death=None).is_served
-        if self.fault not in TIMES or is_too_slow or self.spillover == "always":
+        is_overloaded = 0 < self.concurrency < self.pages * self.usual_s
+        if self.fault not in TIMES or is_too_slow or is_overloaded or self.spillover == "always":
             return 0.0
         return max(TIMES[self.fault].harmless_s, HARMLESS_IF_MANUAL_S * self.manual)
 

@@ -95,6 +95,8 @@ def generate(seed: int) -> Disturbance:
         own |= {"manual", "spillover"}
     if row.scenario.fault in LATE_STARTS:  # the front door is at the site that is away
         own.add("proxy")
+    if row.scenario.patience_s < 3:  # no distant region could serve these clients
+        own |= {"proxy", "round_trip_s", "loss"}
     varied = {name: getattr(world, name) for name in VARIED if name not in own}
     if row.scenario.fault in LATE_STARTS:
         varied["for_s"] = float(chance.randint(5, 120))

@@ -12,11 +12,12 @@ from tests.simulation.processes import Host
 from tests.simulation.programs import POLL_PATH, POLL_S, Server
 
 STATIC_PATH = "/static/site.css"
+SEARCH_PATH = "/search"
 EVENTS_PATH = "/events"
 HEAVY_QUERY = "?heavy"  # a request that ends with this is never answered
 QUICK_S = 0.03
 DOWNLOAD_S = 3.0
-PART_S = 0.25  # between the parts of a body that flows
+PART_S = 0.25
 EVENT_S = 2.0  # between the events of a stream
 JITTER = 0.2  # of each time
 
@@ -38,6 +39,7 @@ class Behaviour:
     page_s: float = QUICK_S
     check_s: float = QUICK_S
     file_s: float = QUICK_S
+    search_s: float = QUICK_S
     share: float = 1.0
     status: int = 200
     check_status: int = 200
@@ -60,6 +62,7 @@ class Website(Server):
         streams: Whether the head of a page is sent at once, before the work for its body.
         flows_s: For how long the body of a page arrives in small parts, like a generated text.
         downloads: Whether that of a static file does, for DOWNLOAD_S.
+        part_s: The pause between those parts.
         poll_s: When a long poll is answered, on average.
         failing_checks: So many of the next health checks get 500.
     """
@@ -70,6 +73,7 @@ class Website(Server):
         self.streams = False
         self.flows_s = 0.0
         self.downloads = False
+        self.part_s = PART_S
         self.poll_s = POLL_S
         self.failing_checks = 0
         self._chance = random.Random()  # its own, so that gslb's random numbers don't change it
@@ -132,6 +136,8 @@ class Website(Server):
         if request.path in self.statuses:
             took_s, status = now.check_s, 500 if self.failing_checks else now.check_status
             self.failing_checks = max(0, self.failing_checks - 1)
+        elif request.path == SEARCH_PATH:
+            took_s = now.search_s
         elif request.path == STATIC_PATH:
             took_s, flows_s = now.file_s, DOWNLOAD_S * self.downloads
         else:
@@ -153,7 +159,7 @@ class Website(Server):
         if request.has_head or (flows_s and status == 200):
             if not request.has_head:
                 self._send_head(request.transport)
-            self._send_body(request.transport, flows_s, PART_S)
+            self._send_body(request.transport, flows_s, self.part_s)
         else:
             self._respond(request.transport, status)
         self._busy_workers -= 1

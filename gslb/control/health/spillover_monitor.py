@@ -110,9 +110,9 @@ class SpilloverMonitor(Component):
             self._servers.serving_most_clients = {
                 pool for pool in slow_pools if self.passive_health.serves_most_clients(pool, now)
             }
-            self._servers.with_hanging_pages = self.passive_health.with_hanging_pages(
-                slow_pools, now
-            )
+            self._servers.hangs = {
+                pool: self.passive_health.hang_of(pool, now) for pool in slow_pools
+            }
             self._log_changes()
             self._log_spillover()
             self._log_full_pools()
