@@ -94,6 +94,28 @@ def test_an_edge_that_restarts_after_it_has_seen_the_loss_fails_over_by_itself(n
         cluster.until(lambda: cluster.resolve(edge="edge-2") == ["virginia"], 2 * HOLD_S, poll_s=1)
 
 
+def test_an_edge_remembers_a_loss_while_the_standby_is_not_ready(new_cluster):
+    cluster = prepare(new_cluster, **MANUAL)
+    start(cluster)
+    cluster.kill("virginia-web-1")
+    cluster.wait(RETURN_TOGETHER_S)
+    with cluster.power_off("dublin"):
+        cluster.wait(2 * SILENT_FAILOVER_S)
+        restart(cluster, "edge-2")
+        cluster.start("virginia-web-1")
+        cluster.until(lambda: cluster.resolve(edge="edge-2") == ["virginia"], 2 * HOLD_S, poll_s=1)
+
+
+def test_an_only_edge_that_has_missed_the_loss_believes_two_other_regions(new_cluster):
+    cluster = new_cluster(region_count=3, servers_per_region=1)
+    configure(cluster, steering=["failover"], **MANUAL)
+    start(cluster)
+    cluster.kill("edge-1", "dublin")
+    cluster.wait(RETURN_TOGETHER_S)  # until its last heartbeat has expired
+    cluster.start("edge-1")
+    cluster.until(lambda: cluster.resolve() == ["virginia"], 2 * HOLD_S, poll_s=1)
+
+
 def test_an_edge_that_is_restarted_before_its_link_returns_shares_no_hold(new_cluster):
     cluster = prepare(new_cluster, **MANUAL)
     start(cluster)

@@ -197,7 +197,7 @@ class SavedServing:
 
     regions: Mapping[str, Sequence[str]] = field(default_factory=dict)
     unproven: tuple[str, ...] = ()  # the targets of the holds that have moved no client yet
-    delayed: tuple[str, ...] = ()  # each `service@region` whose failover delay has begun
+    seen_lost: tuple[str, ...] = ()  # each `service@region` that the edge has seen fail
 
 
 # Reports

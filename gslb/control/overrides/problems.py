@@ -152,7 +152,7 @@ def never_reached_regions(keys: Iterable[str]) -> Iterator[Problem]:
         headline = f"Clients stay in {region}, although it can't be reached"
         details = (
             "it hasn't answered since the start of {nodes}, so the link may not be open yet",
-            f"if the region is lost, run `gslb drain {region}`",
+            f"if the region is lost, run `gslb drain {region}` on that host",
         )
         yield Problem("mass_failure", Subject(region=region, aspect="start"), headline, details)
 

@@ -611,7 +611,7 @@ GUARDS = [
     Guard(
         36,
         "gslb/control/overrides/failback_monitor.py",
-        "self._never_reached = lost - self._delayed",
+        "self._never_reached = lost - self._seen_lost",
         "self._never_reached = set()",
         f"{LATE_START_TESTS} -k never_reached",
     ),
