@@ -78,7 +78,10 @@ def test_an_edge_that_has_never_reached_the_primary_pages_and_waits_for_a_drain(
     cluster.start(*SECOND_SITE, "virginia-web-1", "webhook")
     cluster.until(lambda: cluster.notified("mass_failure"), within_s=40, poll_s=1)
     assert cluster.resolve(edge="edge-2") == PRIMARY[:1]
-    assert "run `gslb drain dublin`" in cluster.output("status", on="edge-2", exit_code=1)
+    status = cluster.output("status", on="edge-2", exit_code=1)
+    assert "run `gslb drain dublin`" in status
+    assert f"the clients of {NEAREST} are still sent there" in status.splitlines()[0]
+    assert not any("now go to" in alert.clients for alert in cluster.trace.notifications)
     cluster.output("drain", "dublin", on="edge-2")
     cluster.until(lambda: cluster.resolve(edge="edge-2") == ["virginia"], within_s=2)
 

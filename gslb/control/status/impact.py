@@ -501,10 +501,14 @@ def _describe_failover(facts: ClusterFacts, down: AbstractSet[str]) -> str:
         return f"{text}. No healthy region is left for {stranded[0]}"
 
     remaining = set()
+    staying = []  # the services whose clients don't move, and aren't about to
     for service in facts.services:
         regions = {region.name for region in service.regions}
-        delayed = facts.status.failovers_in_s
-        if all(service_key(service.name, region) in delayed for region in regions & down):
+        keys = {service_key(service.name, region) for region in regions & down}
+        states = (facts.status.services.get(key) for key in keys)
+        if all(one is not None and one.state is State.UP for one in states):
+            if keys - facts.status.failovers_in_s.keys() and not service.home:
+                staying.append(service.name)
             continue
         if follows_leader(service.chain):
             leader = facts.status.leaders.get(service.name)
@@ -519,6 +523,9 @@ def _describe_failover(facts: ClusterFacts, down: AbstractSet[str]) -> str:
                 and status.traffic_weight.weight.value
             ):
                 remaining.add(region)
+    if staying:
+        text += f", but the clients of {some_names(staying)} are still sent there"
+        pronoun = "Other"
     if not remaining:
         return text
     taking = remaining & {name for region in down for name in _destinations_by_dns(facts, region)}
