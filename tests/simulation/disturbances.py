@@ -502,6 +502,13 @@ UNDETECTED = {
         lambda one: one.fault is Fault.DATABASE and one.pages < 1,
         "database:inf:pages=0:monitor",
     ),
+    # Its last answers are too recent to tell it from a queue: see load_shedding.py.
+    "A hang looks like overload if pages were slow, and clients give up within 3 s": Limit(
+        "an_outage_moves_its_users",
+        lambda one: one.fault is Fault.HANG and one.usual_s > 0.5 and one.patience_s <= 3,
+        "hang:inf:manual:usual_s=0.8:pages=4.8:paths=3:writes=0.2:static=3.2:patience_s=3"
+        ":one_redis:seed=177",
+    ),
     # The edges that run it don't know the pool's `restart_timeout`: see production.md.
     "A service's check doesn't wait for a restart that shows as an error response": Limit(
         "short_faults_move_nobody",
