@@ -298,10 +298,10 @@ def test_a_search_prints_commands_that_replay_its_failures(monkeypatch, capsys):
     monkeypatch.setattr(search, "run", run)
     monkeypatch.setattr(search, "real_clock", lambda: 60 * len(played))
     assert command("--minutes", "1", "--seed", "20") == 1
-    assert len(played) == 5
-    for line in capsys.readouterr().out.splitlines()[-5:]:
+    assert len(played) == 6
+    for line in capsys.readouterr().out.splitlines()[-6:]:
         command(*line.partition("-m tests.simulation")[2].split())
-    assert played[5:] == played[:5]
+    assert played[6:] == played[:6]
 
 
 def test_a_scenario_is_determined_by_its_seed_and_survives_json():
