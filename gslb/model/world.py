@@ -206,8 +206,8 @@ class Status:
         last_resort: The regions to answer with, for each service that has no usable region
             (health/regions/last_resort.py).
         draining: Whether this node is draining.
-        keeps_sessions: Whether its region is drained, and its servers still pass their checks. They
-            serve their sessions then, even if they are drained, too.
+        keeps_sessions: Whether its region is drained while another is up, and its servers still pass
+            their checks. They serve their sessions then, even if they are drained, too.
         is_withdrawn: Whether it leaves its clients to the other nodes of its region
             (health/regions/serving.py). Unlike with `draining`, it forwards none to another region.
         awaits_servers: Whether it has just started, and may lack the changes of servers that the

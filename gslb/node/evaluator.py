@@ -169,7 +169,11 @@ class StatusEvaluator:
         if self._context.role == "region":
             unable_because = "it is stopping" if components.presence.is_leaving else fault
             is_withdrawn = components.serving.evaluate(overrides.of_node(), unable_because, now)
-            keeps_sessions = own_drain is not None and components.servers.could_serve(status)
+            # If no other region is up, DNS must not prefer this one, which takes no new clients.
+            is_replaced = own_drain and any(
+                one.state is State.UP for one in status.regions.values()
+            )
+            keeps_sessions = bool(is_replaced) and components.servers.could_serve(status)
             status = replace(status, is_withdrawn=is_withdrawn, keeps_sessions=keeps_sessions)
             status = replace(status, unreachable_primaries=components.primaries.evaluate(now))
 

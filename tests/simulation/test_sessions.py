@@ -232,3 +232,15 @@ def test_a_session_leaves_a_drained_region_for_good_when_its_servers_stop(
     (cluster.start if stop == "kill" else cluster.thaw)("dublin-web-1")
     cluster.wait(10)
     assert (user.visit("virginia"), user.server) == (2, "virginia-web-1")
+
+
+def test_a_region_whose_servers_are_drained_does_not_replace_one_that_fails_its_checks(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    configure(cluster)
+    start(cluster)
+    cluster.output("drain", "dublin")
+    cluster.output("drain", "dublin/web", on="dublin-a")
+    cluster.servers["virginia-web-1"].statuses["/health"] = 500
+    cluster.wait(20)
+    assert cluster.resolve() == ["virginia"]
+    assert cluster.get("virginia").status == 200
