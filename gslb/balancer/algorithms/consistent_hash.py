@@ -1,4 +1,4 @@
-r"""consistent_hash: the ketama ring of nginx's `hash KEY consistent`, with bounded loads.
+r"""consistent_hash: the ketama ring of nginx's `hash KEY consistent`, optionally with bounded loads.
 
 A server has 160 points per unit of weight. Each point is the CRC-32 of host \0 port and the
 previous point (0 at first) as four little-endian bytes. A key belongs to the first point at or
@@ -30,7 +30,7 @@ from bisect import bisect_left
 from dataclasses import dataclass
 
 from gslb.balancer.selection.algorithm import ALGORITHMS
-from gslb.balancer.selection.hashed import BalanceFactor, KeyedAlgorithm, KeyedPicker
+from gslb.balancer.selection.hashed import KeyedAlgorithm, KeyedPicker
 from gslb.model import Server
 from gslb.model.server_address import unix_path
 
@@ -140,8 +140,6 @@ class ConsistentHash(KeyedAlgorithm):
         key: the part of the request that is hashed (see balancer/request_key.py).
         balance_factor: the bound on a server's load; 0 for no bound, as in nginx.
     """
-
-    balance_factor: BalanceFactor = 1.25
 
     def build(self, servers: tuple[Server, ...]) -> ConsistentHashPicker:
         return ConsistentHashPicker(servers, self.balance_factor)

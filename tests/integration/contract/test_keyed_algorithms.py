@@ -19,8 +19,7 @@ pytestmark = pytest.mark.parametrize("name", NAMES)
 
 def pool_of(name: str, count: int, weights=lambda i: 1, **options) -> Pool:
     servers = tuple(Server(f"s{i}", "127.0.0.1", 9000 + i, weights(i)) for i in range(count))
-    unbounded = {"balance_factor": 0.0} if name != "ip_hash" else {}
-    return Pool("web", servers, ALGORITHMS.get(name)(**{**unbounded, **options}))
+    return Pool("web", servers, ALGORITHMS.get(name)(**options))
 
 
 def where(state: PoolState) -> dict[bytes, str]:
@@ -100,6 +99,15 @@ def test_a_tried_or_full_server_passes_the_key_on_to_the_same_one(name):
     state.update(limited, {})
     state.started(next(server for server in limited.servers if server.id == first.id))
     assert state.pick(KEYS[0], 0.0).id == second.id
+
+
+def test_by_default_load_moves_no_key(name):
+    """Socket.IO sends a message while its long poll is open. Both must reach the same server."""
+    state = PoolState(pool_of(name, 3))
+    first = state.pick(b"client", 0.0)
+    for _ in range(10):
+        state.started(first)
+        assert state.pick(b"client", 0.0) == first
 
 
 @pytest.mark.parametrize("count", [2, 3, 8])

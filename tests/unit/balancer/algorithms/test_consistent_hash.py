@@ -45,19 +45,19 @@ def test_points_are_ketamas():
 )
 def test_the_same_server_as_nginx(weights, keys):
     pool = servers(*weights)
-    picker = ConsistentHash(balance_factor=0.0).build(pool)
+    picker = ConsistentHash().build(pool)
     assert [picker.pick(key, 0.0, ()).id for key in keys] == [ketama(key, pool) for key in keys]
 
 
 @given(st.lists(st.binary(min_size=1, max_size=20), min_size=1, max_size=30), st.data())
 def test_the_ring_after_changes_is_the_ring_made_anew(keys, data):
-    picker = ConsistentHash(balance_factor=0.0).build(servers(1, 1))
+    picker = ConsistentHash().build(servers(1, 1))
     for _ in range(3):
         weights = data.draw(st.lists(st.integers(0, 3), min_size=2, max_size=5).filter(any))
         pool = tuple(server for server in servers(*weights) if server.weight)
         picker.configure(pool)
         picker.update(pool)
-        anew = ConsistentHash(balance_factor=0.0).build(pool)
+        anew = ConsistentHash().build(pool)
         assert [picker.pick(key, 0.0, ()) for key in keys] == [
             anew.pick(key, 0.0, ()) for key in keys
         ]
@@ -65,7 +65,7 @@ def test_the_ring_after_changes_is_the_ring_made_anew(keys, data):
 
 def test_two_servers_at_one_address_have_points_of_their_own():
     server = Server("a", "127.0.0.1", 9000)
-    picker = ConsistentHash(balance_factor=0.0).build((server, replace(server, id="b")))
+    picker = ConsistentHash().build((server, replace(server, id="b")))
     counts = [picker.pick(b"%d" % i, 0.0, ()).id for i in range(4_000)]
     assert counts.count("a") == pytest.approx(2_000, rel=0.2)
 
@@ -83,7 +83,7 @@ def test_the_ring_is_bounded(monkeypatch):
 
 def test_an_ipv6_server_is_named_as_in_an_authority():
     pool = (Server("a", "::1", 9000), Server("b", "127.0.0.1", 9000))
-    picker = ConsistentHash(balance_factor=0.0).build(pool)
+    picker = ConsistentHash().build(pool)
     ring = sorted(
         (point, name)
         for name, host in (("a", b"[::1]"), ("b", b"127.0.0.1"))
