@@ -231,6 +231,7 @@ class Service:
     spillover: Spillover = field(default=Spillover.OUTAGE, repr=False)
     outage: OutageRule = field(default=DEFAULT_OUTAGE_RULE, repr=False)
     failover_delay_s: float = field(default=0.0, repr=False)
+    close_on_failback: bool = field(default=True, repr=False)
     tcp_pool: str | None = field(default=None, repr=False)
     claims: Claims = field(default=(), repr=False)
 

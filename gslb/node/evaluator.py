@@ -16,6 +16,7 @@ from dataclasses import replace
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, to_json
 from gslb.control.health.models import SavedRegions, SavedServers, SavedServices
+from gslb.control.overrides.client_return import ClientReturn
 from gslb.control.overrides.resolution import Facts, resolve_regions
 from gslb.health.overrides import requested_state, sessions_end_in_s
 from gslb.model import FULL_WEIGHT, ServerKey, State, Status, TrafficWeight
@@ -57,6 +58,7 @@ class StatusEvaluator:
         self._saved_replaced: set[str] = set()
         # By pool, the end of the write that records its replaced primary.
         self._replacement_writes: dict[str, asyncio.Event] = {}
+        self._client_return = ClientReturn(context.region)
         self._supervisor_stall = StallTimer(time.monotonic())
 
     async def run(self) -> None:
@@ -176,6 +178,8 @@ class StatusEvaluator:
             keeps_sessions = bool(is_replaced) and components.servers.could_serve(status)
             status = replace(status, is_withdrawn=is_withdrawn, keeps_sessions=keeps_sessions)
             status = replace(status, unreachable_primaries=components.primaries.evaluate(now))
+            reconnects = self._client_return.evaluate(plan, self._publisher.status, now)
+            status = replace(status, reconnects=reconnects)
 
         # Each of the following steps needs the results of those before it.
         facts, status = components.failback.evaluate(facts, status, now)

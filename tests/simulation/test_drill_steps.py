@@ -7,13 +7,12 @@ from functools import partial
 import pytest
 
 from gslb.admin.client import NodeRefused
-from gslb.balancer.proxy.drill_return import CLOSING_S, DELAYS_S
 from tests.simulation.applications import Shop
 from tests.simulation.cluster import address
 from tests.simulation.crowds import start_crowds
 from tests.simulation.drills import PAGES, prepare, start_with, use_sticky_sessions, users
 from tests.simulation.helpers import use_other_balancer
-from tests.simulation.http_clients import Browser, Connection
+from tests.simulation.http_clients import Browser
 from tests.simulation.network import network
 from tests.simulation.processes import clock
 from tests.simulation.programs import HTTP_PORT, FiniteServer
@@ -196,32 +195,6 @@ def test_new_sessions_stay_after_a_pass(cluster):
     later(43, start_crowds, cluster, users(2, networks=2, keeps_cookies=True))  # at 100 %
     assert "unless it passes" in drill(cluster, "passed", "--kind", "drain")["logins"]
     assert serving_regions(cluster, after_s=20) == {"virginia"}
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("action", ["drain", "forward"])
-def test_the_standby_ends_keep_alive_once_the_answers_of_a_drill_have_expired(cluster, action):
-    def is_kept(connection):
-        connection.send_request("/")
-        return b"connection: close" not in connection.read_until(STANDBY.encode()).lower()
-
-    def is_kept_for(duration_s):
-        connection = Connection(cluster, "virginia")
-        for _ in range(int(2 * duration_s)):
-            if not is_kept(connection):
-                return False
-            cluster.wait(0.5)
-        return True
-
-    use_sticky_sessions(cluster)
-    start_with(cluster)
-    step = {"action": action, "percent": 100 if action == "forward" else None, "for": "5s"}
-    cluster.api("/overrides", method="POST", body=FORWARD | step)
-    assert is_kept_for(5 + 4)  # the lease and the TTL
-    for delay_s in DELAYS_S if action == "drain" else DELAYS_S[:1]:
-        assert is_kept_for(delay_s + CLOSING_S) == (action == "forward")
-        cluster.wait(CLOSING_S)
-        assert is_kept_for(5)
 
 
 def test_a_new_session_keeps_its_server_until_a_killed_drill_expires(shops):

@@ -662,6 +662,13 @@ class Connection(ClientSide):
             request.cancel()
             self.abort()
 
+    @property
+    def may_reconnect(self) -> bool:
+        """Whether a client that follows DNS has used it, and would lose no login or tunnel."""
+        is_tunnel = self.phase == TUNNEL and not self.socket.is_stream
+        is_bound = is_tunnel or self.request.private is not None
+        return bool(self.request.method) and not (self._is_forwarder or is_bound)
+
     def drain(self, idle_deadline: float) -> None:
         """Make the next response the last one. An idle connection is closed at `idle_deadline`.
 

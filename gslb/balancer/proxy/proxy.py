@@ -22,10 +22,10 @@ from gslb.balancer.pool import PoolState
 from gslb.balancer.proxy.bodies.mirror import RequestMirroring
 from gslb.balancer.proxy.bodies.spool import SpoolStorage
 from gslb.balancer.proxy.connection import Connection
-from gslb.balancer.proxy.drill_return import DrillReturn
 from gslb.balancer.proxy.handler import SharedComponents
 from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.phases import QUEUED, STREAMING
+from gslb.balancer.proxy.reconnects import Reconnects
 from gslb.balancer.proxy.regions.pauses import Pauses
 from gslb.balancer.proxy.regions.primary import PrimaryGate
 from gslb.balancer.proxy.regions.region_failover import RegionFailover
@@ -161,7 +161,7 @@ class Proxy:
         self.connector.certify(keys or TlsSecrets())
         self.failover = RegionFailover(runtime)
         self._tunnel_drain = TunnelDrain()
-        self._drill_return = DrillReturn()
+        self._reconnects = Reconnects()
         self._mirroring = RequestMirroring(self.connector.context)
         self.used_sessions = UsedSessionSender(control.send_used_sessions)
         self.sticky = StickySessions(runtime, self.sessions, self.lookups, self.used_sessions)
@@ -243,7 +243,6 @@ class Proxy:
         self.spillover.update(status.spillover_key, status.drill)
         self.sticky.session_share = status.session_share
         self.sticky.follow_drill(self.meter.drill, status.passed_drills)
-        self._drill_return.follow(world.plan, balancer.region, status.drill, self.runtime.clock())
         self.failover.swap(world, self._region_pools, self._counters(world.plan))
 
         # When a pool serves requests again, its sessions may have moved to other regions in the
@@ -459,8 +458,7 @@ class Proxy:
 
     def _choose_inspection(self) -> None:
         """Give the routes their additional steps while requests may leave or be refused."""
-        is_passive = self.failover.is_held or self.failover.is_standby
-        may_leave = self.failover.draining or is_passive or self.spillover.is_moving
+        may_leave = self.failover.draining or self.failover.is_held or self.spillover.is_moving
         may_leave = may_leave or self.primary_gate.needs_steps
         self._rules.is_shedding = self.guard.restricts_clients or may_leave
 
@@ -605,6 +603,7 @@ class Proxy:
             # Sweeps aren't exact, and the one after a second must not come a moment too early.
             self._loads_due = now + LOADS_INTERVAL_S - SWEEP_INTERVAL_S / 2
             runtime.sweeper.start(self._publish_loads, now)
+            runtime.sweeper.start(self._reconnects.sweep, self.connections, self._world, now)
             if any(pool.timing_out for pool in self.pools.values()):
                 runtime.sweeper.start(
                     report_blocking_streams, self.connections, self._stream_suspects
@@ -760,12 +759,7 @@ class Proxy:
     @property
     def _closes_connections(self) -> bool:
         """Whether clients should connect again, to another worker, node or region."""
-        return (
-            self.runtime.draining
-            or self._world.status.is_withdrawn
-            or self.failover.draining
-            or self._drill_return.is_due(self.runtime.now)
-        )
+        return self.runtime.draining or self._world.status.is_withdrawn or self.failover.draining
 
     def _close_after_response(self) -> Sweep:
         for connection in surviving(self.connections):
@@ -780,7 +774,7 @@ class Proxy:
 
         If only the region drains, connections with a login stay: it would be lost, or never succeed
         (see PrivateConnections). So do those that may have a sticky session, about which their next
-        request decides. After the drill of another region, only the former stay.
+        request decides.
         """
         runtime = self.runtime
         request = connection.request
@@ -790,8 +784,7 @@ class Proxy:
 
             # A connection without a method hasn't sent a request yet, so it may have a session.
             is_sticky = request.pool is not None and request.pool.stickiness
-            keeps_sessions = self.failover.draining and self.failover.session_share > 0
-            if keeps_sessions and (not request.method or is_sticky):
+            if self.failover.session_share > 0 and (not request.method or is_sticky):
                 return
 
         stopping = runtime.draining and not self._handover

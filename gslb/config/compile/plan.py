@@ -349,6 +349,7 @@ def compile_service(
         urls=service.urls,
         failback_s=service.failback,
         failover_delay_s=service.failover_delay,
+        close_on_failback=service.close_on_failback,
         tcp_pool=service.tcp_pool,
         aliases=service.aliases,
         takes_claims=service.source is not None,

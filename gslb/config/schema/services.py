@@ -315,6 +315,13 @@ class ServiceSection(Section):
         validate_default=True,
         description="the same as `failback` of a region, for this service alone",
     )
+    close_on_failback: bool = Field(
+        True,
+        description=(
+            "when a region gets its clients back, the others end their HTTP connections gracefully, "
+            "so that clients ask DNS again: see docs/reference/health.md"
+        ),
+    )
     failover_delay: Annotated[Duration, DurationRange("0s", "1h")] = Field(
         FAILOVER_DELAY_S,
         description=(

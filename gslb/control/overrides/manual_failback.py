@@ -206,7 +206,7 @@ class ServingRegions:
             service.name: self.by_service[service.name]
             for service in services
             if service.name in self.by_service
-            and State.UP not in _takers(service, service.regions, status).values()
+            and State.UP not in regions_with_clients(service, service.regions, status).values()
         }
         self._unserved_at = {}
 
@@ -270,7 +270,7 @@ class ServingRegions:
             had_clients = before.get(service.name, ())
             served = [region for region in regions if region.name in had_clients]
             lost = [region for region in served if is_lost(status.of(service.name, region.name))]
-            takers = {} if is_isolated else _takers(service, regions, status)
+            takers = {} if is_isolated else regions_with_clients(service, regions, status)
 
             if served and not takers:
                 self._unserved_at[service.name] = now
@@ -282,7 +282,7 @@ class ServingRegions:
                 for region in lost:
                     self.failovers_in_s.pop(service_key(service.name, region.name), None)
             else:
-                takers = _takers(service, regions, kept) if lost else takers
+                takers = regions_with_clients(service, regions, kept) if lost else takers
                 # A standby that is unknown was perhaps never up.
                 names = tuple(
                     region.name
@@ -371,7 +371,7 @@ def usual_regions(service: Service, held: Collection[str]) -> tuple[str, ...]:
     """Return the regions that have the clients of a service while none fails."""
     all_up = Status(regions={one.name: RegionStatus(State.UP) for one in service.regions})
     regions = (region for region in service.regions if region.name not in held)
-    return tuple(region.name for region in _takers(service, regions, all_up))
+    return tuple(region.name for region in regions_with_clients(service, regions, all_up))
 
 
 def standbys_of(service: Service, status: Status) -> frozenset[str]:
@@ -397,12 +397,14 @@ def _passed_over(
         health = status.of(service.name, region.name)
         if is_lost(health) and service.has_manual_failback_in(region.name):
             key = service_key(service.name, region.name)
-            recovered = _takers(service, regions, _with_patience(status, [key]))
+            recovered = regions_with_clients(service, regions, _with_patience(status, [key]))
             if not any(one.name in takers for one in recovered):
                 yield key
 
 
-def _takers(service: Service, regions: Iterable[Region], status: Status) -> dict[Region, State]:
+def regions_with_clients(
+    service: Service, regions: Iterable[Region], status: Status
+) -> dict[Region, State]:
     """Return those of `regions` that aren't lost and get clients of the service, with states."""
     health = {region: status.of(service.name, region.name) for region in regions}
     usable = {

@@ -1,0 +1,58 @@
+"""Ends the connections of clients one after another, so that they ask DNS again.
+
+Control says for which services, and how fast (`Status.reconnects`). No connection is closed here: its
+client gets GOAWAY, or `Connection: close` with its next response. So no request fails or is cut.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+from collections.abc import Collection
+
+from gslb.balancer.proxy.connection import Connection
+from gslb.http.listeners.http2_connection import Http2Connection
+from gslb.http.request import host_name
+from gslb.http.sweeper import Sweep, surviving
+from gslb.model import World
+
+
+class Reconnects:
+    """In each round, gives every connection of a service a random time at which it is ended."""
+
+    def __init__(self) -> None:
+        self._next_round_at: dict[str, float] = {}  # by service
+        # An HTTP/2 connection has a Connection for each stream, and those come and go.
+        self._due: dict[Connection | Http2Connection, tuple[float, str]] = {}
+
+    def sweep(self, connections: Collection[Connection], world: World, now: float) -> Sweep:
+        plan, rounds_s = world.plan, world.status.reconnects
+        running = {name: at for name, at in self._next_round_at.items() if at > now}
+        begun = {name: now + rounds_s[name] for name in rounds_s.keys() - running.keys()}
+        self._next_round_at = {name: (begun.get(name) or running[name]) for name in rounds_s}
+
+        for each in surviving(self._due):
+            due_at, name = self._due[each]
+            if name not in rounds_s or (due_at <= now and _end(each, connections)):
+                del self._due[each]
+            yield
+
+        for connection in surviving(connections if begun else ()):
+            service = plan.services.get(plan.service_of(host_name(connection.request.host)))
+            name = service.name if service and not service.home else ""
+            if name in begun and connection.may_reconnect:
+                whole = connection.transport.get_extra_info("http2") or connection
+                due_at = random.uniform(now, begun[name])  # noqa: S311 - it is no secret
+                self._due.setdefault(whole, (due_at, name))
+            yield
+
+
+def _end(connection: Connection | Http2Connection, connections: Collection[Connection]) -> bool:
+    """Return False if this must be repeated, because the head of a response has been sent."""
+    if isinstance(connection, Http2Connection):
+        if not connection.is_closed:
+            connection.go_away()
+    elif connection in connections and connection.may_reconnect:
+        connection.drain(math.inf)  # to close an idle connection could fail a request on its way
+        return connection.writer.closing
+    return True

@@ -1,0 +1,104 @@
+"""How connections are ended for `Status.reconnects`, and which are exempt."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+from gslb.model import RegionStatus, State, Status, World
+from tests.integration.balancer.proxy.connection_logins import authenticate_connections, negotiate
+from tests.support.clocks.async_wait import until
+from tests.support.http.http2_client import Http2Client
+from tests.support.proxy.proxy_harness import OK, read_body, read_head, talk
+from tests.support.proxy.region_failover_plans import GET, region_plan
+
+pytestmark = pytest.mark.quick_clock
+
+KEPT = GET.replace(b"Connection: close\r\n", b"")
+ROUNDS_S = 4  # on the loop's clock, several rounds are over by then
+
+
+async def end_connections(running, service="www.example.com"):
+    running.proxy.swap(World(running.plan, Status(reconnects={service: 1.0})))
+    await asyncio.sleep(ROUNDS_S)
+
+
+@contextlib.asynccontextmanager
+async def connected(running):
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+
+    async def is_last(request=KEPT):
+        writer.write(request)
+        head = await read_head(reader)
+        await read_body(reader, head)
+        assert head.startswith(b"HTTP/1.1 200")
+        return b"Connection: close" in head
+
+    with contextlib.closing(writer):
+        yield is_last
+
+
+async def test_only_the_connections_of_the_service_end_after_one_more_response(start, backend):
+    running = await start(region_plan("eu-west", [await backend()], {"us-east": 1}))
+    other = KEPT.replace(b"www.example.com", b"wiki.example.org")
+    async with connected(running) as first, connected(running) as second:
+        assert [await first(), await second(other)] == [False, False]
+        await end_connections(running)
+        assert [await first(), await second(other)] == [True, False]
+
+
+async def test_a_connection_with_a_login_stays(start, backend):
+    server = await backend(authenticate_connections)
+    running = await start(region_plan("eu-west", [server], {"us-east": 1}))
+    async with connected(running) as is_last:
+        await is_last(KEPT[:-2] + negotiate("ann") + b"\r\n")
+        await end_connections(running)
+        assert not await is_last()
+
+
+async def test_a_connection_from_another_region_stays(start, backend):
+    there = await start(region_plan("us-east", [await backend()], {"eu-west": 1}))
+    drains = Status(draining=True, regions={"us-east": RegionStatus(State.UP)})
+    here = await start(region_plan("eu-west", [await backend()], {"us-east": there.port}), drains)
+    await talk(here.port, GET)
+    [connection] = there.proxy.connections
+    await end_connections(there)
+    assert not connection.writer.closing
+
+
+def streaming(may_finish):
+    async def answer(_backend, reader, writer):
+        await read_head(reader)
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\na")
+        await may_finish.wait()
+        writer.write(b"b")
+        await read_head(reader)
+        writer.write(OK)
+
+    return answer
+
+
+async def test_a_response_that_has_begun_is_finished_and_the_next_one_is_the_last(start, backend):
+    may_finish = asyncio.Event()
+    server = await backend(streaming(may_finish))
+    running = await start(region_plan("eu-west", [server], {"us-east": 1}))
+    async with connected(running) as is_last:
+        download = asyncio.create_task(is_last())
+        await until(lambda: server.connections)
+        await end_connections(running)
+        may_finish.set()
+        assert not await download
+        await asyncio.sleep(ROUNDS_S)
+        assert await is_last()
+
+
+async def test_an_http2_client_gets_goaway_and_keeps_its_stream(http2, backend):
+    may_finish = asyncio.Event()
+    running = await http2(await backend(streaming(may_finish)))
+    async with Http2Client(running.port) as client:
+        stream = client.request()
+        await until(lambda: client.replies[stream].body)
+        await end_connections(running, service="")
+        assert client.goaway
+        assert [one.request.server is not None for one in running.proxy.connections] == [True]
+        may_finish.set()
