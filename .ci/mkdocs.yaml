@@ -63,6 +63,7 @@ nav:
           - Sessions and logins: howto/sessions.md
           - Overload: howto/overload.md
           - Fast failover for browsers: howto/browsers.md
+          - gRPC and real-time applications: howto/grpc.md
           - Alerts: howto/alerts.md
           - Admin access: howto/admin.md
           - Kubernetes: howto/kubernetes.md

@@ -10,6 +10,8 @@ from tests.simulation.helpers import start
 from tests.simulation.outcomes import moved_share
 from tests.simulation.programs import FiniteServer
 from tests.simulation.trace import NEAREST
+from tests.support.clusters.sandbox import ROOT
+from tests.support.config.config_file import parse
 
 LONG_S = PATIENCE_S - 1
 
@@ -71,3 +73,23 @@ def test_slow_responses_page_only_if_they_used_to_be_quick(new_cluster, usual_s,
     cluster.wait(20)
     [problem] = cluster.status().problems
     assert (problem.rule, problem.level) == ("latency", level)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_route", [True, False])
+def test_the_guides_route_keeps_abandoned_long_polls_from_counting_as_errors(
+    new_cluster, has_route
+):
+    guide = (ROOT / "docs/howto/grpc.md").read_text().split("```yaml\n")[1].split("```")[0]
+    routes = [route for route in parse(guide)["balancer"]["routes"] if route["pool"] == "web"]
+    cluster = new_cluster(servers_per_region=1)
+    locate_crowds(cluster)
+    cluster.file("gslb.yaml").set("services", {NEAREST: {"regions": cluster.topology.regions}})
+    cluster.file("dublin.yaml").update("balancer", routes=routes if has_route else routes[-1:])
+    for name in cluster.topology.servers:
+        cluster.servers[name] = cluster.add(name, partial(FiniteServer, workers=100))
+    start(cluster)
+    set_servers(cluster, delay_s=25)  # longer than the visitors stay
+    start_crowds(cluster, Crowd("dublin", 2, from_s=0, networks=10, paths=("/socket.io/poll",)))
+    cluster.wait(50)
+    assert ("errors" in cluster.status().impact.text) != has_route
