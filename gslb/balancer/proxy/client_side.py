@@ -20,7 +20,6 @@ from gslb.balancer.proxy.servers.upstream_request import (
 )
 from gslb.balancer.proxy.tunnel import Tunnel
 from gslb.common.fair_share import Progress
-from gslb.common.keepalive import enable_keepalive
 from gslb.http.chunked import ChunkedBody, ObservedChunks
 from gslb.http.client_address import client_key
 from gslb.http.listeners.http_server import (
@@ -33,7 +32,7 @@ from gslb.http.listeners.http_server import (
     HttpConnection,
 )
 from gslb.http.proxy_protocol import ConnectionAddresses
-from gslb.http.socket_reader import SLOW_SINK, open_socket, unacknowledged_bytes
+from gslb.http.socket_reader import SLOW_SINK, unacknowledged_bytes
 from gslb.model import BuiltinLimit
 
 # An HTTP/2 client that has not taken this much of a response has closed its window.
@@ -227,13 +226,6 @@ class ClientSide(HttpConnection):
             websocket: Whether the new protocol is WebSocket.
         """
         self.phase = TUNNEL
-
-        # A client that only listens would never learn that its server is gone. Connections to
-        # other regions already have a shorter keepalive: see dead_peers.py.
-        if not upstream.connections.rule.between_sites and (
-            sock := open_socket(upstream.transport)
-        ):
-            enable_keepalive(sock)
 
         # The client is already reading slowly. `TunnelEnd.resume_writing` ends this pause.
         if self.write_paused:

@@ -58,20 +58,35 @@ def test_only_the_connections_to_a_silent_host_end():
     assert done.stdout == b"waiting sending 2\n", done.stderr
 
 
-# Two clients that only listen: one of a TCP listener, and one of a WebSocket.
+# Clients that only listen: of a TCP listener, of a WebSocket, and of a stream in either version of HTTP.
 SUBSCRIBERS = r"""
 import asyncio, contextlib, socket, subprocess, uvloop
 from dataclasses import replace
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.tcp.forwarder import Forwarder
 from gslb.common import keepalive
-from gslb.model import Listener
+from gslb.model import Listener, Timeouts
 from gslb.runtime.sockets import open_socket
+from tests.support.http.http2_server import serving
 from tests.support.measuring.counters import local_counters
 from tests.support.proxy.proxy_harness import Backend, plan_of, pool_of, read_head
 
 keepalive.IDLE_S = keepalive.INTERVAL_S = keepalive.PROBES = 1
 UPGRADE = b"Connection: upgrade\r\nUpgrade: websocket\r\n\r\n"
+
+EVENTS = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
+
+async def begin_stream(call):
+    call.head()
+
+async def subscribe(server, port, **pool):
+    plan = plan_of(replace(pool_of([server]), **pool), timeouts=Timeouts(idle_s=3600))
+    proxy = Proxy(plan, local_counters(plan))
+    await asyncio.get_running_loop().create_server(proxy.protocol, "127.0.0.1", port)
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+    assert b" 200 " in await read_head(reader)
+    return reader, writer
 
 async def main():
     subprocess.run("ip link set lo up", shell=True, check=True)
@@ -89,7 +104,10 @@ async def main():
     for reader, writer in clients:
         writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n" + UPGRADE)
         assert b" 101 " in await read_head(reader)
-    drop = "table ip t { chain c { type filter hook input priority 0; tcp sport 9000 drop; }; }"
+    clients.append(await subscribe(await Backend(reply=EVENTS).start(9001), 8002))
+    clients.append(await subscribe(await Backend(serving(begin_stream)).start(9002), 8003, http2=True))
+    await asyncio.sleep(0.5)  # until all is acknowledged, so that only keepalive can notice the loss
+    drop = "table ip t { chain c { type filter hook input priority 0; tcp sport 9000-9002 drop; }; }"
     subprocess.run(["nft", drop], check=True)
     for reader, _ in clients:
         with contextlib.suppress(ConnectionResetError):
