@@ -48,6 +48,7 @@ ERRORS = {
     "no_healthy_server": (503, "no server of this pool is available"),
     "failback_pending": (503, "this region is held for manual failback"),
     "not_leader": (503, "another region leads this service; connect again"),
+    "stream_moved": (503, "another region has taken over; connect again"),
     "servers_full": (503, "all servers of this pool are at their limit; try again"),
     "servers_overloaded": (503, "the servers for this request are overloaded; try again"),
     "streams_full": (503, "too many streams are open to the servers of this pool; try again"),

@@ -22,7 +22,8 @@ The life of a request:
 
 A request may also go to another region, or wait for a primary. `placement.py` has the table of these
 ways, and `regions/` makes the decisions.
-After a 101 response, `tunnel.py` takes over both connections. Each HTTP/2 stream has a Connection of its own
+After a 101 response, `tunnel.py` takes over both connections. `long_connections.py` decides when tunnels
+and streams leave the region. Each HTTP/2 stream has a Connection of its own
 (`gslb/http/http2/`). The front door takes the same path, with steps that choose a region.
 
 Each object changes only its own state, in methods that are named after events

@@ -214,15 +214,12 @@ class ClientSide(HttpConnection):
             and not self.socket.is_paused(SLOW_SERVER)
         )
 
-    def switch_protocol(
-        self, upstream: Upstream, early: bytes, session_unit: float, *, websocket: bool
-    ) -> None:
+    def switch_protocol(self, upstream: Upstream, early: bytes, *, websocket: bool) -> None:
         """Turn the connection into a tunnel.
 
         Args:
             upstream: The connection to the server.
             early: What the server has sent after its 101 response.
-            session_unit: Decides when the tunnel leaves in a drain.
             websocket: Whether the new protocol is WebSocket.
         """
         self.phase = TUNNEL
@@ -231,9 +228,7 @@ class ClientSide(HttpConnection):
         if self.write_paused:
             upstream.pause(SLOW_SINK)
 
-        self.tunnel = Tunnel(
-            self, self.socket, upstream, early, websocket=websocket, session_unit=session_unit
-        )
+        self.tunnel = Tunnel(self, self.socket, upstream, early, websocket=websocket)
 
         client_end = self.tunnel.client_end
         # The client may have sent data in the new protocol without waiting for the response.

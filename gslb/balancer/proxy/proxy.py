@@ -24,6 +24,7 @@ from gslb.balancer.proxy.bodies.spool import SpoolStorage
 from gslb.balancer.proxy.connection import Connection
 from gslb.balancer.proxy.handler import SharedComponents
 from gslb.balancer.proxy.limiter import Limiter
+from gslb.balancer.proxy.long_connections import LongConnections
 from gslb.balancer.proxy.phases import QUEUED, STREAMING
 from gslb.balancer.proxy.reconnects import Reconnects
 from gslb.balancer.proxy.regions.pauses import Pauses
@@ -46,7 +47,6 @@ from gslb.balancer.proxy.servers.upstream import ConnectionSettings, ServerConne
 from gslb.balancer.proxy.service_cells import ServiceCells
 from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.streams import report_blocking_streams
-from gslb.balancer.proxy.tunnel import TunnelDrain
 from gslb.balancer.selection.inflight import InflightCounters
 from gslb.balancer.self_report import self_report
 from gslb.balancer.server_stats import clear_loads
@@ -160,7 +160,6 @@ class Proxy:
         self.connector = Connector(runtime, self._close_idle, len(others) + 1)
         self.connector.certify(keys or TlsSecrets())
         self.failover = RegionFailover(runtime)
-        self._tunnel_drain = TunnelDrain()
         self._reconnects = Reconnects()
         self._mirroring = RequestMirroring(self.connector.context)
         self.used_sessions = UsedSessionSender(control.send_used_sessions)
@@ -189,6 +188,7 @@ class Proxy:
             self._region_retries,
             self.primary_gate,
         )
+        self._long_connections = LongConnections(self._shared)
 
         clear_loads(self._cells, self._counters(plan).slots)
         self._world = World(plan, Status())
@@ -244,6 +244,7 @@ class Proxy:
         self.sticky.session_share = status.session_share
         self.sticky.follow_drill(self.meter.drill, status.passed_drills)
         self.failover.swap(world, self._region_pools, self._counters(world.plan))
+        self._long_connections.follow_drain()
 
         # When a pool serves requests again, its sessions may have moved to other regions in the
         # meantime, so its stick table can't be trusted.
@@ -260,7 +261,7 @@ class Proxy:
             self.runtime.sweeper.start(self._close_after_response)
         self._report_region()
         if self._primaries() != old_primaries:
-            self._leave_standbys()
+            self._long_connections.leave_standbys(self._routed(self.connections))
         self._close_on_down()
         for name in old_pools.keys() - self.pools.keys():
             old_pools[name].resume_parked(all_of_them=True)
@@ -473,19 +474,6 @@ class Proxy:
         ]
         return sorted(routed, key=lambda connection: connection.request.number)
 
-    def _leave_standbys(self) -> None:
-        """Call back the requests for a region that is held or no longer leads, and end its tunnels."""
-        for connection in self._routed(self.connections):
-            with connection.contained():
-                exchange = connection.handler.exchange
-                is_held = not exchange.placement.region and self.failover.must_leave(exchange)
-                if not (is_held or self.primary_gate.is_at_standby(exchange)):
-                    continue
-                if connection.phase == BUSY:
-                    connection.handler.leave_standby()
-                elif connection.phase == TUNNEL and not connection.tunnel.is_leaving:
-                    self._tunnel_drain.begin_close(connection.tunnel, self.runtime.clock())
-
     def _recall_queued(self, connections: Iterable[Connection]) -> None:
         """Park queued requests, too. Otherwise busy servers would never become quiet for a pause."""
         for connection in self._routed(connections):
@@ -582,8 +570,10 @@ class Proxy:
             runtime.sweeper.start(self._close_after_response)
         if runtime.draining or self.failover.draining:
             self.used_sessions.sweep(now)
-            runtime.sweeper.start(self._drain_tunnels, now)
-        self._tunnel_drain.close_late(now)
+            runtime.sweeper.start(
+                self._long_connections.drain, self.connections, SWEEP_INTERVAL_S, now
+            )
+        runtime.sweeper.start(self._long_connections.end_overdue, now)
         self._close_on_down()
         self._sweep_waits()
 
@@ -752,7 +742,7 @@ class Proxy:
         """
         self.runtime.draining = True
         self._handover = handover
-        self._tunnel_drain.stop(grace_s, self.runtime.clock())
+        self._long_connections.tunnels.stop(grace_s, self.runtime.clock())
         self._report_region()
         self.runtime.sweeper.start(self._close_after_response)
 
@@ -790,30 +780,6 @@ class Proxy:
         stopping = runtime.draining and not self._handover
         idle_s = BALANCER_IDLE_S if connection.peer.trusted and not stopping else DRAIN_IDLE_S
         connection.drain(runtime.clock() + idle_s)
-
-    def _drain_tunnels(self, now: float) -> Sweep:
-        """End the tunnels of the sessions that leave.
-
-        Tunnels leave only if another region is up. Before the worker stops, all WebSockets leave.
-        """
-        failover = self.failover
-        drain = self._tunnel_drain
-        sessions_leave = failover.draining and failover.session_share < 1.0 and failover.has_other
-
-        websockets = []
-        for connection in surviving(self.connections):
-            if connection.phase == TUNNEL and not connection.tunnel.is_leaving:
-                if sessions_leave and connection.tunnel.must_leave(failover.session_share):
-                    drain.begin_close(connection.tunnel, now)
-                elif connection.tunnel.is_websocket:
-                    websockets.append(connection)
-            yield
-
-        due_count = drain.due_before_stop(len(websockets), SWEEP_INTERVAL_S, now)
-        for connection in websockets[:due_count]:
-            if connection.phase == TUNNEL and not connection.tunnel.is_leaving:
-                drain.begin_close(connection.tunnel, now)
-            yield
 
     def close(self) -> None:
         """Abort all connections, and stop the periodic work."""

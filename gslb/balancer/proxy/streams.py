@@ -27,7 +27,7 @@ from gslb.balancer.proxy.servers.upstream_request import UpstreamRequest
 from gslb.http.sweeper import Sweep, surviving
 from gslb.model import BuiltinLimit
 
-_is_event_stream = re.compile(rb"\n(?i:content-type:[ \t]*+text/event-stream)").search
+is_event_stream = re.compile(rb"\n(?i:content-type:[ \t]*+text/event-stream)").search
 
 
 def admit_stream(exchange: HttpExchange) -> Refusal | WaitForStreams | None:
@@ -72,7 +72,7 @@ def tunnel_opened(exchange: HttpExchange) -> None:
 
 def notice_event_stream(exchange: HttpExchange, head: bytes) -> bytes:
     """Account for an event stream by its response, because a client need not announce one."""
-    if not _is_event_stream(head):
+    if not is_event_stream(head):
         return head
     exchange.event_stream_began()
     pool = exchange.pool

@@ -47,10 +47,9 @@ class Tunnel:
         upstream: The connection to the server.
         early: What the server has sent after its 101 response.
         websocket: Whether the new protocol is WebSocket.
-        session_unit: Decides when the tunnel leaves in a drain. See `sessions/session.py`.
     """
 
-    __slots__ = ("_open_ends", "client", "client_end", "is_leaving", "session_unit", "upstream")
+    __slots__ = ("_open_ends", "client", "client_end", "is_leaving", "upstream")
 
     def __init__(
         self,
@@ -60,11 +59,9 @@ class Tunnel:
         early: bytes,
         *,
         websocket: bool,
-        session_unit: float,
     ) -> None:
         self.client = client
         self.upstream = upstream
-        self.session_unit = session_unit
         self.is_leaving = False  # `leave` was called
         self._open_ends = 2  # the ends that haven't closed yet
 
@@ -84,11 +81,6 @@ class Tunnel:
     def is_websocket(self) -> bool:
         """Whether it is a WebSocket, whose client can be asked to reconnect."""
         return isinstance(self.client_end.other, WebSocketEnd)
-
-    def must_leave(self, session_share: float) -> bool:
-        """Whether it has to leave a draining region, in which this share of sessions may stay."""
-        # A tunnel other than a WebSocket stays until the share has dropped to zero.
-        return self.session_unit >= session_share and (self.is_websocket or not session_share)
 
     def leave(self) -> None:
         """Ask the client of a WebSocket to reconnect. Flush and close any other tunnel."""
@@ -114,12 +106,7 @@ class Tunnel:
 
 
 class TunnelDrain:
-    """Ends the tunnels of one worker while its region drains, or before the worker stops.
-
-    While the region drains, a WebSocket leaves together with its session, so that its client is
-    sent to the same region as the session's requests. Other tunnels can't be asked to leave: they
-    stay until the last session has to go, or until the worker stops.
-    """
+    """Closes the tunnels that leave (long_connections.py), and paces WebSockets before a stop."""
 
     def __init__(self) -> None:
         # The clients that were asked to leave, each with the time when it is aborted.

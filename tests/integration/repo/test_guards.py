@@ -456,6 +456,13 @@ GUARDS = [
     ),
     Guard(
         27,
+        "gslb/balancer/proxy/long_connections.py",
+        "connection.handler.end_stream(is_grpc_call=is_call)",
+        "pass",
+        "tests/integration/balancer/proxy/test_proxy_long_connections.py -k forwarded_to_a_former",
+    ),
+    Guard(
+        27,
         "gslb/balancer/proxy/handler.py",
         "request.last_try_began()",
         "pass",

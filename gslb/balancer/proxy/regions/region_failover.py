@@ -40,7 +40,6 @@ from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.proxy.servers.upstream_request import UpstreamRequest
 from gslb.balancer.routing.router import Router
-from gslb.balancer.sessions.session import session_unit
 from gslb.balancer.sessions.stickiness import MOVES, STAYS
 from gslb.common.telemetry import Counters
 from gslb.http import grpc
@@ -167,16 +166,6 @@ class RegionFailover:
         old = self.regions
         steering = DecisionCache(old.rule.steered, old.status, locator.find, best_region)
         self.regions = KnownRegions(World(old.plan, old.status), steering, old.pools)
-
-    def tunnel_unit(self, session: bytes) -> float:
-        """Return the number that decides when a new tunnel is closed in a drain.
-
-        This is normally the `session_unit` of its session. If that session should have left
-        already, no other region could take the tunnel; then the result is -1.0, so that the tunnel
-        stays.
-        """
-        unit = session_unit(session)
-        return -1.0 if self.draining and unit >= self.session_share else unit
 
     @property
     def has_other(self) -> bool:

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import socket
+import time
 from dataclasses import replace
 from functools import partial
 
@@ -104,13 +105,13 @@ class Cluster:
             compile_plan(config, generation=1, region=region, geo=None), session_secret=secret
         )
 
-    async def run(self, *, handlers=(), secret=b"shared", **options):
+    async def run(self, *, handlers=(), secret=b"shared", clock=time.monotonic, **options):
         for name in NAMES:
             reply = OK.replace(b"ok", name.encode())
             self.servers[name] = await self.backend(dict(handlers).get(name, answer_ok), reply)
         for name in NAMES:
             plan = self.plan(name, **options)
-            self.regions[name] = proxy = Proxy(plan, local_counters(plan)), plan
+            self.regions[name] = proxy = Proxy(plan, local_counters(plan), clock=clock), plan
             proxy[0].swap(World(plan, states()))
             await self._listen(name, proxy[0])
         self.world = World(self.plan(secret=secret, **options), states())

@@ -136,7 +136,7 @@ async def test_websockets_leave_with_their_sessions_between_two_frames(websocket
         here.proxy.swap(World(here.plan, drain()))
         await asyncio.sleep(0.6)
         assert not any(task.done() for task in reading), "they stay with their sessions"
-        units = sorted(connection.tunnel.session_unit for connection in here.proxy.connections)
+        units = sorted(connection.handler.session_unit() for connection in here.proxy.connections)
         here.proxy.swap(World(here.plan, drain(units[10])))
         await until(lambda: sum(task.done() for task in reading) == 10)
         here.proxy.swap(World(here.plan, drain(0.0)))
@@ -238,9 +238,7 @@ def test_the_close_frame_is_between_two_frames_however_the_stream_is_cut(size):
         client = Pipe()
         server = Pipe()
         owner = TunnelOwner(runtime, client)
-        tunnel = Tunnel(
-            owner, SocketReader(client), SocketReader(server), b"", websocket=True, session_unit=0.0
-        )
+        tunnel = Tunnel(owner, SocketReader(client), SocketReader(server), b"", websocket=True)
         for at in range(0, len(stream), size):
             if at == told_at:
                 tunnel.leave()

@@ -382,7 +382,7 @@ async def test_a_websocket_begins_a_session(cluster):
     (connection,) = proxy.connections
     head = request("GET", f"Cookie: {cookie}", *WEBSOCKET)
     session = proxy.sticky.session_in(proxy.pools["web"], Request(b"GET", WWW, b"/", head, b""))
-    assert connection.tunnel.session_unit == session_unit(session.id)
+    assert connection.handler.session_unit() == session_unit(session.id)
 
     cluster.edge_sees(states(3))
     reader, writer = await cluster.connect()

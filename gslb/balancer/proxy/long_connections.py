@@ -1,0 +1,145 @@
+"""Decides when long connections leave a region, and ends them (rules 27 and 34).
+
+An ordinary request ends by itself, and its client's next one goes to the right region. A long
+connection would stay for days. So it has to leave when its region loses the lead or is held, and
+when its session has to leave a drain, which after `force down` is at once.
+
+- A WebSocket is asked to reconnect, and any other tunnel is closed (tunnel.py).
+- A gRPC call or an event stream gets FINISH_S, and is then cut off. Nothing in a call says whether
+  it is a stream, so this time is what lets ordinary calls finish.
+- All other requests finish. So does an event stream that answers a POST, such as a generated text:
+  its client can't resume it, and would have to repeat a write.
+
+The state of a server is no reason to leave, except with `close_on_down`. Before a worker stops, only
+WebSockets are asked to leave.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from itertools import takewhile
+
+from gslb.balancer.proxy.connection import Connection
+from gslb.balancer.proxy.exchange import HttpExchange
+from gslb.balancer.proxy.handler import SharedComponents
+from gslb.balancer.proxy.phases import STREAMING, WAITING
+from gslb.balancer.proxy.streams import is_event_stream
+from gslb.balancer.proxy.tunnel import TunnelDrain
+from gslb.http import grpc
+from gslb.http.listeners.http_server import BUSY, TUNNEL
+from gslb.http.sweeper import Sweep, surviving
+
+FINISH_S = 10.0
+
+
+class LongConnections:
+    """Applies the rule to the connections of one worker."""
+
+    def __init__(self, shared: SharedComponents) -> None:
+        self._runtime = shared.runtime
+        self._failover = shared.failover
+        self._primary_gate = shared.primary_gate
+        self.tunnels = TunnelDrain()
+        # For each session share of the current drain, the number of the last request before it.
+        self._drain_steps: dict[float, int] = {}
+        # The requests that have to leave, with the end of their time to finish, earliest first.
+        self._finishing: dict[HttpExchange, tuple[Connection, float]] = {}
+
+    def follow_drain(self) -> None:
+        """Note the session share of a new Status. It rises if a drain is extended or cancelled."""
+        share = self._failover.session_share if self._failover.draining else 1.0
+        steps = {share: self._runtime.number} | self._drain_steps
+        self._drain_steps = {step: last for step, last in steps.items() if share <= step < 1.0}
+
+    # The rule
+
+    def _must_leave(self, connection: Connection, *, for_standby: bool) -> bool:
+        """Whether a server has a tunnel or a request that, if it is long, must not stay."""
+        if connection.phase not in (BUSY, TUNNEL):
+            return False
+        request, exchange = connection.request, connection.handler.exchange
+        if request.phase not in (WAITING, STREAMING) or request.is_check or exchange.is_past_server:
+            return False
+        return (for_standby and self._is_at_standby(exchange)) or self._is_drained(connection)
+
+    def _is_at_standby(self, exchange: HttpExchange) -> bool:
+        is_held = not exchange.placement.region and self._failover.must_leave(exchange)
+        return is_held or self._primary_gate.is_at_standby(exchange)
+
+    def _is_drained(self, connection: Connection) -> bool:
+        """Whether the turn of its session has come, so that both go to the same region."""
+        if not self._drain_steps:
+            return False
+        # Other tunnels can't be asked to reconnect, so they stay as long as the last session.
+        is_last = connection.phase == TUNNEL and not connection.tunnel.is_websocket
+        unit = 0.0 if is_last else connection.handler.session_unit()
+        turn = min((last for step, last in self._drain_steps.items() if step <= unit), default=-1)
+        # One that began after its turn has nowhere else to go, and would only come back.
+        return connection.request.number <= turn and self._failover.has_other
+
+    # Its events
+
+    def leave_standbys(self, connections: Iterable[Connection]) -> None:
+        """Take connections and requests from a region that is held, or no longer leads."""
+        for connection in connections:
+            with connection.contained():
+                if connection.phase == BUSY and self._is_at_standby(connection.handler.exchange):
+                    connection.handler.leave_standby()
+                if self._must_leave(connection, for_standby=True):
+                    self._begin_leaving(connection)
+
+    def drain(self, connections: Collection[Connection], interval_s: float, now: float) -> Sweep:
+        """Find those whose turn has come in a drain, or before the worker stops."""
+        websockets = []
+        for connection in surviving(connections):
+            # Nothing new reaches a standby, so `leave_standbys` has found all of those.
+            if self._drain_steps and self._must_leave(connection, for_standby=False):
+                self._begin_leaving(connection)
+            elif _has_open_tunnel(connection) and connection.tunnel.is_websocket:
+                websockets.append(connection)
+            yield
+
+        for connection in websockets[
+            : self.tunnels.due_before_stop(len(websockets), interval_s, now)
+        ]:
+            if _has_open_tunnel(connection):
+                self.tunnels.begin_close(connection.tunnel, now)
+            yield
+
+    def _begin_leaving(self, connection: Connection) -> None:
+        now = self._runtime.clock()
+        if connection.phase == BUSY:
+            self._finishing.setdefault(connection.handler.exchange, (connection, now + FINISH_S))
+        elif _has_open_tunnel(connection):
+            self.tunnels.begin_close(connection.tunnel, now)
+
+    def end_overdue(self, now: float) -> Sweep:
+        """End those whose time is over, unless their reason to leave has gone meanwhile."""
+        self.tunnels.close_late(now)
+        finishing = self._finishing
+        for exchange in list(takewhile(lambda each: finishing[each][1] <= now, finishing)):
+            connection, _ = finishing.pop(exchange)
+            if connection.phase in (BUSY, TUNNEL) and connection.handler.exchange is exchange:
+                with connection.contained():
+                    if self._must_leave(connection, for_standby=True):
+                        self._end_if_long(connection)
+            yield
+
+    def _end_if_long(self, connection: Connection) -> None:
+        exchange = connection.handler.exchange
+        is_call = grpc.is_type(exchange.header(b"content-type") or b"")
+        if connection.phase == BUSY and (is_call or _is_subscription(exchange)):
+            connection.handler.end_stream(is_grpc_call=is_call)
+        elif connection.phase == TUNNEL or connection.request.phase == WAITING:
+            self._begin_leaving(connection)  # only its response tells what it is
+
+
+def _has_open_tunnel(connection: Connection) -> bool:
+    return connection.phase == TUNNEL and not connection.tunnel.is_leaving
+
+
+def _is_subscription(exchange: HttpExchange) -> bool:
+    """Whether it is a GET for an event stream. Many servers send the head with the first event."""
+    head = exchange.response_head
+    has_events = exchange.wants_event_stream if head is None else bool(is_event_stream(head))
+    return has_events and exchange.method == b"GET"
