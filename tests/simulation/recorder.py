@@ -36,7 +36,7 @@ from gslb.model import NodeId
 from gslb.runtime import clock as node_clock
 from gslb.store.directory import StateFileName
 from gslb.tools.drill.report import evaluate
-from tests.simulation.applications import Cloud
+from tests.simulation.applications import Cloud, Shop
 from tests.simulation.bundles import config_directory, use_bundles
 from tests.simulation.certificate_authority import use_automatic_certificates
 from tests.simulation.cluster import Cluster, address, admin_url
@@ -48,7 +48,7 @@ from tests.simulation.helpers import (
     hold_connection,
     use_other_balancer,
 )
-from tests.simulation.http_clients import request
+from tests.simulation.http_clients import WebSocket, request
 from tests.simulation.processes import UNIX_TIME_AT_START_S
 from tests.simulation.programs import HTTP_PORT, Node
 from tests.simulation.recordings import Recording, distinct, fields_of, missing_fields
@@ -178,6 +178,7 @@ class Recorder:
         self._fail()
         self._add_node()
         self._lose_pool()
+        self._leave_websocket()
         self._stop()
         lacking = sorted(set(_json_commands(cli)) - {key.split(" --")[0] for key in self._outputs})
         assert not lacking, f"extend the scenario in {__name__} by the commands {lacking}"
@@ -330,6 +331,16 @@ class Recorder:
         cluster.output("override", "force", "down", "dublin/web", "--break-glass")
         cluster.wait(3)
         cluster.output("undrain", "dublin/web")
+
+    def _leave_websocket(self) -> None:
+        """Open a WebSocket in a region of which one server is down."""
+        cluster = self._cluster
+        cluster.kill("virginia-web-1")
+        cluster.add("virginia-web-1", Shop)
+        cluster.start("virginia-web-1")
+        cluster.wait(5)
+        WebSocket(cluster, "virginia-a")
+        cluster.wait(3)
 
     def _look(self) -> None:
         for command in ("status", "history", "alerts", "zone claims"):

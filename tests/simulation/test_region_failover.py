@@ -123,6 +123,20 @@ def test_a_drain_at_an_edge_waits_for_the_websockets_of_the_region(new_cluster):
     assert "its nodes have no clients left" in cluster.output("drain", "dublin", "--wait", "30s")
 
 
+def test_the_status_counts_the_websockets_of_a_region_that_is_down(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    configure(cluster)
+    cluster.add("dublin-web-1", Shop)
+    start(cluster)
+    websockets = [WebSocket(cluster, "dublin") for _ in range(2)]
+    cluster.output("override", "force", "down", "dublin/web", "--break-glass")
+    cluster.wait(15)
+
+    status = " ".join(cluster.output("status", exit_code=1).split())
+    assert "2 WebSockets still open there: a pool's `close_on_down` closes" in status
+    assert websockets[0].exchange("hello") == "dublin-web-1: hello"
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("returns", [True, False])
 def test_an_undrained_region_pages_only_if_it_does_not_return(new_cluster, returns):

@@ -9,7 +9,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, NamedTuple
 
-from gslb.common.report_fields import Displayed, Entries, Name, ReportField, Row, declare_field
+from gslb.common.report_fields import (
+    Count,
+    Displayed,
+    Entries,
+    Name,
+    ReportField,
+    Row,
+    declare_field,
+)
 from gslb.control.health.problems.name_servers import TRANSPORTS
 from gslb.health.regions.address_view import OwnedAddress
 from gslb.health.regions.uptimes import SavedUptimes
@@ -71,3 +79,9 @@ class SavedLeaders:
     """The state file `leaders`: the last single leader of each service."""
 
     leaders: Mapping[str, str] = field(default_factory=dict)
+
+
+# The open tunnels of a region node, while a server is down in a pool without `close_on_down`.
+TUNNELS_LEFT: ReportField[int] = declare_field(
+    "tunnels_left", Count, default=0, from_any_region=True, readers="edges", is_urgent=False
+)

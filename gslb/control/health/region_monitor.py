@@ -22,7 +22,7 @@ from gslb.config.compile.shared_hosts import shared_hosts
 from gslb.config.schema.config import Config
 from gslb.control.cluster.members import Member, Members
 from gslb.control.health.address_monitor import AddressMonitor
-from gslb.control.health.models import SavedRegions
+from gslb.control.health.models import TUNNELS_LEFT, SavedRegions
 from gslb.control.health.observed_weights import ObservedWeights
 from gslb.control.health.probes import Probes
 from gslb.control.health.problems.addresses import address_problems
@@ -586,8 +586,18 @@ class RegionMonitor(Component):
         """Find the problems that only edges report."""
         status = snapshot.status
         services = snapshot.plan.services.values()
+
+        def count_tunnels(region: str) -> int:
+            nodes = self._members.of_region(region, snapshot.now)
+            return sum(node.get(TUNNELS_LEFT) for node in nodes)
+
         yield from self._losses.update(
-            status, services, self.health.restored, snapshot.now, is_starting=snapshot.is_starting
+            status,
+            services,
+            self.health.restored,
+            snapshot.now,
+            is_starting=snapshot.is_starting,
+            count_tunnels=count_tunnels,
         )
         forced = {name for name, region in status.regions.items() if region.forced}
         delayed = self.health.mass_failure.in_grace_period

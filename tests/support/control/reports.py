@@ -129,6 +129,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         },
         "drained": False,
         "internal_connections": 2,
+        "tunnels_left": 3,
         "pauses": {
             "0123456789abcdef": {
                 "state": "resuming",

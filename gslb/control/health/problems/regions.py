@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
-from gslb.common.text import some_names
+from gslb.common.text import counted, some_names
 from gslb.config.schema.services import FAILOVER_DELAY_S
 from gslb.health.regions.region_view import RegionHealth
 from gslb.model import Region, Service, State, Status
@@ -32,6 +32,7 @@ class RegionLosses:
         now: float,
         *,
         is_starting: bool,
+        count_tunnels: Callable[[str], int] = lambda _: 0,
     ) -> list[Problem]:
         """Return one problem for each region that is down without an override.
 
@@ -41,6 +42,7 @@ class RegionLosses:
             restored: The regions that this node knows from before its start.
             now: Monotonic seconds.
             is_starting: If true, only regions that were up or are `restored` count as lost.
+            count_tunnels: Returns how many WebSockets and other tunnels a region still has.
         """
         self._seen_up = {name for name in (*self._seen_up, *restored) if name in status.regions}
         self._returns_until = {name: at for name, at in self._returns_until.items() if now < at}
@@ -59,10 +61,17 @@ class RegionLosses:
             is_returning = now < self._returns_until.get(name, now)
             may_pass = is_returning or _keeps_its_clients(name, services, status)
             level: AlertLevel | None = "ticket" if may_pass else None
-            problems.append(
-                Problem("region_down", Subject(region=name), headline, (region.reason,), level)
-            )
+            details = region.reason, *_describe_tunnels(count_tunnels(name))
+            problems.append(Problem("region_down", Subject(region=name), headline, details, level))
         return problems
+
+
+def _describe_tunnels(count: int) -> Iterator[str]:
+    if count:
+        yield (
+            f"{counted(count, 'WebSocket')} still open there: a pool's `close_on_down` closes "
+            "those at servers that are down"
+        )
 
 
 def _keeps_its_clients(region: str, services: Iterable[Service], status: Status) -> bool:
