@@ -686,6 +686,8 @@ class Proxy:
 
     def _check(self, connection: Connection, now: float) -> float:
         """Enforce the deadlines of a connection, and return the earliest one."""
+        if connection.phase in (BUSY, TUNNEL) and (upstream := connection.request.upstream):
+            upstream.ensure_keepalive()
         if connection.phase == BUSY:
             return self._check_request(connection, now)
         if connection.phase == DEFERRED:  # it waits for us, so its client can't be late

@@ -30,7 +30,6 @@ from gslb.balancer.proxy.servers.upstream import (
     Upstream,
 )
 from gslb.common.distance import NEXT_ADDRESS_S, SYN_RETRANSMISSION_S, travel_allowance_s
-from gslb.common.keepalive import enable_keepalive
 from gslb.common.limit_log import LimitLog
 from gslb.common.logs import is_repeat
 from gslb.common.nat import local_address
@@ -40,7 +39,7 @@ from gslb.errors import HttpError
 from gslb.http.listeners.tls_handshake import TlsHandshake
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
 from gslb.http.scheduler import Task, get_scheduler
-from gslb.http.socket_reader import closed_by_peer, open_socket, tcp_path
+from gslb.http.socket_reader import closed_by_peer, tcp_path
 from gslb.http.tls.contexts import HTTP, HTTP2, client_contexts, tls_reason
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import Balancer, BuiltinLimit, Server, ServerTls
@@ -352,16 +351,13 @@ class Connector:
         dial.tcp_connected()
         if connections.rule.between_sites:
             self.dead_peers.watch(transport)
-        elif opened := open_socket(transport):
-            # A client that only listens would never learn that its server is gone.
-            enable_keepalive(opened)
+        elif (
+            alpn == HTTP2
+            and connections.protocol is UpstreamProtocol.HTTP2
+            and not unix_path(connections.host)
+        ):
             # New streams would keep joining a shared connection whose path is lost.
-            if (
-                connections.protocol is UpstreamProtocol.HTTP2
-                and alpn == HTTP2
-                and not unix_path(connections.host)
-            ):
-                self.dead_peers.watch_retransmissions(transport)
+            self.dead_peers.watch_retransmissions(transport)
         if handshake is None:
             if header:
                 transport.write(header)

@@ -31,6 +31,7 @@ from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Deadlines, Runtime
 from gslb.balancer.proxy.servers.protocols import UpstreamProtocol, needs_alternative
 from gslb.balancer.routing.rewrite import with_host
+from gslb.common.keepalive import enable_keepalive
 from gslb.common.tasks import Contained, Recovering
 from gslb.errors import HttpError
 from gslb.health.load_report import FIELD
@@ -52,6 +53,7 @@ from gslb.http.scheduler import LARGE_READ_BYTES, get_scheduler
 from gslb.http.socket_reader import (
     LONG_READ_BYTES,
     SocketReader,
+    open_socket,
     set_socket_option,
     unacknowledged_bytes,
 )
@@ -530,6 +532,7 @@ class Upstream(SocketReader, asyncio.Protocol):
     """
 
     __slots__ = (
+        "_has_keepalive",
         "_intercepted",
         "_is_counted",
         "_write_batch",
@@ -581,6 +584,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         # Regions keep connections for longer than we do. An HTTP/2 server sends GOAWAY, after which
         # any request that it hasn't processed can be sent again.
         self.may_close_early = not (rule.idle_timeout_s or rule.between_sites or connections.http2)
+        self._has_keepalive = rule.between_sites  # a shorter one: see dead_peers.py
         self.idle_until = 0.0
         self.keep_until = math.inf
         self.round_trip_s = 0.0
@@ -665,6 +669,15 @@ class Upstream(SocketReader, asyncio.Protocol):
             if stale:
                 self.connections.unsafe_until = request.runtime.now + UNSAFE_S
             request.upstream_lost(stale, unread=isinstance(exc, ConnectionResetError))
+
+    def ensure_keepalive(self) -> None:
+        """Let the kernel notice a vanished server, of which a client that only listens never would.
+
+        The sweep calls this, so that the connections of short requests rarely pay for it.
+        """
+        if not self._has_keepalive and (sock := open_socket(self.transport)):
+            self._has_keepalive = True
+            enable_keepalive(sock)
 
     def stop_counting(self) -> None:
         """Stop counting this connection among its server's open ones. This method is idempotent."""
