@@ -21,6 +21,7 @@ _TYPE_LINE = re.compile(rb"\ncontent-type:[ \t]*+" + _TYPE, re.IGNORECASE).searc
 # The HTTP status that each gRPC status counts as, by its number. This is Envoy's mapping, except
 # for two statuses that any client can cause, and that therefore must not count against a server:
 # DEADLINE_EXCEEDED by a short deadline, and INTERNAL by a message that can't be decoded.
+# Passive health checks do count both, because they give one client little weight.
 _HTTP_STATUSES = {
     b"0": 200,  # OK
     b"1": 499,  # CANCELLED
@@ -40,16 +41,17 @@ _HTTP_STATUSES = {
     b"15": 500,  # DATA_LOSS
     b"16": 401,  # UNAUTHENTICATED
 }
+DEADLINE_EXCEEDED = b"4"
 _UNIMPLEMENTED = b"12"
-_INTERNAL = b"13"
+INTERNAL = b"13"
 _UNAVAILABLE = b"14"
 # The gRPC status for each HTTP status of gslb's own errors. All others become UNAVAILABLE.
 _GRPC_STATUSES = {
-    400: _INTERNAL,
+    400: INTERNAL,
     404: _UNIMPLEMENTED,
-    414: _INTERNAL,
-    431: _INTERNAL,
-    500: _INTERNAL,
+    414: INTERNAL,
+    431: INTERNAL,
+    500: INTERNAL,
 }
 
 # The trailers of a response that can't be completed.
@@ -67,11 +69,14 @@ def is_call(request: bytes) -> bool:
     return _TYPE_LINE(request, 0, request.find(b"\r\n\r\n") + 2) is not None
 
 
-def outcome(fields: Iterable[tuple[bytes, bytes]]) -> int:
-    """Return the HTTP status that the gRPC status in these fields counts as; 0 if none."""
-    return next(
-        (_HTTP_STATUSES.get(value, 500) for name, value in fields if name == b"grpc-status"), 0
-    )
+def status_of(fields: Iterable[tuple[bytes, bytes]]) -> bytes | None:
+    """Return the gRPC status in these fields, if they have one."""
+    return next((value for name, value in fields if name == b"grpc-status"), None)
+
+
+def http_status(status: bytes | None) -> int:
+    """Return the HTTP status that a gRPC status counts as; 0 for None."""
+    return 0 if status is None else _HTTP_STATUSES.get(status, 500)
 
 
 def error_fields(status: int, fields: Iterable[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:

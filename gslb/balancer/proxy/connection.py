@@ -20,7 +20,7 @@ from gslb.balancer.proxy.bodies.uploads import remove_chunking
 from gslb.balancer.proxy.client_side import CLIENT_LEFT, ClientSide
 from gslb.balancer.proxy.departure import Departure
 from gslb.balancer.proxy.handler import RequestHandler, SharedComponents
-from gslb.balancer.proxy.phases import COLLECTING, QUEUED, STREAMING, WAITING
+from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, QUEUED, STREAMING, WAITING
 from gslb.balancer.retry_policy import SAFE_METHODS
 from gslb.common.tasks import Recovering
 from gslb.errors import HttpError
@@ -523,6 +523,8 @@ class Connection(ClientSide):
         if self._uses_pipelining() and not self.socket.take_error():
             return
         self.handler.count_departure()
+        if self._departure.has_given_up and self.request.phase in BEFORE_RESPONSE:
+            self.handler.exchange.became_unwanted(self._departure.closed_at)
         self.deadline = self.runtime.now + LEAVE_S
         self.socket.pause(CLIENT_LEFT)
         self.request.became_last()
@@ -597,7 +599,7 @@ class Connection(ClientSide):
                 self.request, is_stream=self.handler.exchange.stream_of is not None
             )
         self.request.cancel()
-        self.handler.close()
+        self.handler.close(self._departure.closed_at)
         del self.handler, self.request
 
     def _crashed(self) -> None:

@@ -24,5 +24,6 @@ The same samples answer other questions:
 - Has a server failed its check only because the pool is busy? busy_pool.py
 - Does a server only work for clients that have left? load_shedding.py
 - Has a pool only recently become slow, or begun to stall? usual_speed.py and stalls.py
+- Have the requests failed whose clients leave early? unanswered.py
 - Do clients get more errors with a new configuration? client_errors.py
 """

@@ -221,7 +221,7 @@ class RequestStream(StreamTransport):
             self._is_last = True
 
         # Delay a head with a gRPC status until it is known whether a body follows.
-        if self._is_grpc and length == CHUNKED and grpc.outcome(fields):
+        if self._is_grpc and length == CHUNKED and grpc.status_of(fields) is not None:
             self._pending_head = fields
         else:
             connection.codec.send_head(stream, fields, end=not length)

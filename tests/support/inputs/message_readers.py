@@ -222,7 +222,7 @@ def read_response(data: bytes) -> None:
     messages.plain_response_fields(sent)
     messages.status_line(fields[0][1])
     grpc.is_type(fields[-1][1])
-    grpc.outcome(fields)
+    grpc.http_status(grpc.status_of(fields))
     grpc.error_fields(head.status, fields)
 
 

@@ -30,13 +30,10 @@ def test_grpc_content_type_in_the_body_is_not_a_grpc_call():
 
 
 def test_only_three_statuses_are_failures_of_a_server():
-    lines = {
-        number: b"HTTP/1.1 %d" % grpc.outcome([(b"grpc-status", b"%d" % number)])
-        for number in range(17)
-    }
+    lines = {number: b"HTTP/1.1 %d" % grpc.http_status(b"%d" % number) for number in range(17)}
     failed = {number for number, line in lines.items() if is_server_failure(line)}
     assert failed == {2, 14, 15}
-    assert grpc.outcome([(b"a", b"14")]) == 0
+    assert grpc.http_status(grpc.status_of([(b"a", b"14")])) == 0
 
 
 @pytest.mark.parametrize("reason", ERRORS)

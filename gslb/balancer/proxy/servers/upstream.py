@@ -211,10 +211,13 @@ class StreamEvents(Protocol):
     def client_set_pace(self) -> None:
         """Called for a reset that the client, rather than the server, may have caused."""
 
+    def call_timed_out(self) -> None:
+        """Called before the head of a gRPC call whose only response is DEADLINE_EXCEEDED."""
+
     def call_ended(self, status: int, *, has_failed_late: bool) -> None:
         """Called before the end of a gRPC call, with the HTTP status that its own stands for.
 
-        With `has_failed_late`, its server has failed although the head looked like a success.
+        With `has_failed_late`, it has failed although the head looked like a success.
         """
 
 

@@ -521,7 +521,9 @@ async def test_the_status_of_a_call_is_its_outcome(
     assert running.proxy.pools["web"].state.usable == (0 if opens else 1)
     samples += running.proxy.meter.take()
     score = Score.of(vote for sample in samples for vote in sample.votes)
-    assert (score.networks, score.bad, score.failed) == (1, opens, opens)
+    has_failed = opens or status == "13"
+    has_vote = with_message or status != "4"  # see test_proxy_grpc_outcomes.py for both
+    assert (score.networks, score.bad, score.failed) == (has_vote, has_failed, has_failed)
 
 
 @pytest.mark.parametrize(("statuses", "seen"), [((), {"0", "14"}), ((503,), {"0"})])

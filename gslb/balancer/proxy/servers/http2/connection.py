@@ -234,10 +234,10 @@ class ResponseStream(StreamTransport):
 
     Attributes:
         is_grpc: Whether the current response is that of a gRPC call.
-        outcome: The HTTP status as which its gRPC status counts; 0 without one.
+        grpc_status: That of the call, once it has arrived.
     """
 
-    __slots__ = ("_is_head_request", "is_grpc", "outcome")
+    __slots__ = ("_is_head_request", "grpc_status", "is_grpc")
     connection: ServerConnection
 
     # Requests
@@ -254,7 +254,7 @@ class ResponseStream(StreamTransport):
         self.is_grpc = False
         self._is_head_request = data.startswith(b"HEAD ")
         self._expected = UNTIL_CLOSE
-        self.outcome = 0
+        self.grpc_status: bytes | None = None
 
         # An upgrade is refused here, so that the Connector opens an HTTP/1.1 connection for it.
         if not (head.upgrades or connection.is_retired):
@@ -296,7 +296,7 @@ class ResponseStream(StreamTransport):
             self._expected = 0
         elif end:
             self._expected = 0
-            self.outcome = grpc.outcome(fields) if self.is_grpc else 0
+            self.grpc_status = grpc.status_of(fields) if self.is_grpc else None
             if length is None:
                 framing = [b"content-length: 0\r\n"]
         elif length is None or self.is_grpc or b"trailer" in values:
@@ -317,7 +317,7 @@ class ResponseStream(StreamTransport):
 
     def receive_trailers(self, fields: Fields) -> None:
         if self.is_grpc:
-            self.outcome = grpc.outcome(fields)
+            self.grpc_status = grpc.status_of(fields)
         super().receive_trailers(fields)
 
     def _end_reading(self) -> None:

@@ -6,6 +6,7 @@ from gslb.balancer.proxy.phases import DISCONNECTED, REQUEST_SENT
 from gslb.balancer.proxy.reports.outcome_reporter import is_server_failure
 from gslb.balancer.proxy.servers.http2.connection import ResponseStream, StreamReset
 from gslb.balancer.proxy.servers.upstream import ReportingUpstream, ResponseReceiver
+from gslb.http import grpc
 from gslb.http.http2.frames import INTERNAL_ERROR, REFUSED_STREAM
 from gslb.http.response_head import ResponseHead
 
@@ -29,13 +30,19 @@ class Http2Upstream(ReportingUpstream):
 
     def _forward_head(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
         """Retry a gRPC call that has failed without a message, by its equivalent HTTP status."""
-        if head.length or not request.retries_status(self.transport.outcome):
-            super()._forward_head(request, data, head)
+        status = None if head.length else self.transport.grpc_status
+        if request.retries_status(grpc.http_status(status)):
+            return
+        if status == grpc.DEADLINE_EXCEEDED:
+            request.call_timed_out()
+        super()._forward_head(request, data, head)
 
     def _finish_response(self, request: ResponseReceiver, extra: bool) -> None:
-        if outcome := self.transport.outcome:
+        status = self.transport.grpc_status
+        if outcome := grpc.http_status(status):
             status_line = b"HTTP/1.1 %d" % outcome
-            is_late = is_server_failure(status_line) and not is_server_failure(self.status_line)
+            has_failed = status == grpc.INTERNAL or is_server_failure(status_line)
+            is_late = has_failed and not is_server_failure(self.status_line)
             self.status_line = status_line
             request.call_ended(outcome, has_failed_late=is_late)
         super()._finish_response(request, extra)

@@ -1,0 +1,70 @@
+"""Finds a hang whose clients leave before their requests are slow, as after a deadline of 1 s.
+
+Most requests that are cancelled so early mean nothing: a search box cancels one with each keystroke.
+So such a request counts as failed only if both of these are true:
+
+- Its URL has been served before, and its client has waited far longer than is usual for it.
+- The pool answers almost no request for the URLs of such requests. Other URLs don't count, because
+  static files are still served while the database hangs.
+
+From then on it is a failure like any other, and outage.py decides whether clients move. A gRPC call
+that its server ends with DEADLINE_EXCEEDED counts as one whose client has waited long enough.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from gslb.health.passive.passive_checks import (
+    PATHS_MAX,
+    PathHistory,
+    RequestCounts,
+    RequestSample,
+    remember,
+)
+
+USUAL_FACTOR = 3
+PER_VOTE_MAX = 3  # requests of one network
+# An unanswered request adds one to the balance, and an answer takes this much away. So the balance
+# exceeds it only after as many such requests, and while less than about 5 % are answered.
+ANSWER_WEIGHT = 20
+BALANCE_MAX = 2 * ANSWER_WEIGHT
+
+
+class UnansweredRequests:
+    """Judges the early cancellations of one `RequestGroup`. Pass each of its samples to `judge`."""
+
+    def __init__(self, balance: int = 0) -> None:
+        self.balance = balance
+        self._since_answer: dict[bytes, int] = {}  # the unanswered votes, by path
+
+    def judge(self, sample: RequestSample, paths: PathHistory) -> RequestSample:
+        """Return the sample, with the `unanswered` requests that have failed among its votes."""
+        if not (sample.unanswered or self._since_answer):
+            return sample
+        suspects = [
+            vote
+            for vote in sample.unanswered
+            if vote.waited_s > USUAL_FACTOR * paths.usual_s(vote.failed_path)
+        ]
+        for vote in suspects:
+            count = self._since_answer.get(vote.failed_path, 0) + 1
+            remember(self._since_answer, vote.failed_path, count, PATHS_MAX)
+
+        answers = Counter(vote.good_path for vote in sample.votes if vote.was_served)
+        answers.update(sample.slow_answers)
+        # One cancellation must not let all answers of a busy URL hide the hang of the others.
+        answered = sum(min(n, self._since_answer.pop(path, 0)) for path, n in answers.items())
+        change = sum(min(vote.failed, PER_VOTE_MAX) for vote in suspects) - ANSWER_WEIGHT * answered
+        self.balance = max(0, min(BALANCE_MAX, self.balance + change))
+        if self.balance <= ANSWER_WEIGHT or not suspects:
+            return sample
+
+        # The votes may be a selection, and stand for all of the cancelled requests.
+        share = sum(vote.failed for vote in suspects) / sum(one.failed for one in sample.unanswered)
+        failed = round(share * sample.counts.cancelled)
+        votes = (vote._replace(requests=vote.failed, bad=vote.failed) for vote in suspects)
+        return sample._replace(
+            counts=RequestCounts.sum((sample.counts, RequestCounts(failed, 0, failed, -failed))),
+            votes=(*sample.votes, *votes),
+        )
