@@ -54,6 +54,7 @@ QUIET_EARLIER_S = 45.0
 
 HANG_HINT = f"most requests have no response after {OVERDUE_FACTOR} times timeouts.slow"
 SLOW_HINT = "if they are meant to take this long, raise timeouts.slow on their route"
+ABANDONED_HINT = f"the errors are requests whose clients have stopped waiting: {SLOW_HINT}"
 FEW_NETWORKS_HINT = "these are the errors of a few client networks, or abandoned long polls"
 GATEWAY_HINT = "few client networks show it; set outage.min_networks to 1 to be paged for them"
 SPILLOVER_HINTS = {
@@ -122,7 +123,8 @@ def _failing_busy_pools(
             details = (HANG_HINT,)
         elif counts.slow >= NEARLY_ALL * counts.failed:
             hint = SPILLOVER_HINTS[passive_health.spillover_of(pool)]
-            details = ("requests wait longer than timeouts.slow", hint)
+            advice = _advice_on_waits(passive_health.samples_of_pool(pool, now - COUNTED_S, now))
+            details = (*(advice or ["requests wait longer than timeouts.slow"]), hint)
         recent = recent or passive_health.delivered_by_pool(now - RECENT_S)
         share = recent[pool].error_rate
         if share > rule.above and are_others_served(passive_health, pool, share, rule.above, now):
@@ -189,9 +191,16 @@ def _failing_quiet_pools(
         rates = [vote.failed / max(1, vote.requests) for vote in votes]
         min_networks = passive_health.min_networks_of(pool)
         if len(victims) >= min_networks and mean_without_worst(rates, min_networks) > rule.above:
-            yield Problem("error_rate", subject, headline)
+            yield Problem("error_rate", subject, headline, _advice_on_waits(own))
         else:
             yield Problem("error_rate", subject, headline, (GATEWAY_HINT,), "ticket")
+
+
+def _advice_on_waits(samples: Iterable[RequestSample]) -> tuple[str, ...]:
+    """Return a hint if nearly all failures are abandoned waits, as when visitors leave long polls."""
+    votes = [vote for sample in samples for vote in sample.votes]
+    abandoned = sum(min(vote.abandoned, vote.failed - vote.failed_at_once) for vote in votes)
+    return (ABANDONED_HINT,) if abandoned > NEARLY_ALL * sum(vote.failed for vote in votes) else ()
 
 
 def _describe_errors(pool: str, counts: RequestCounts, window_s: float) -> str:
