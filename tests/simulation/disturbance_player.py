@@ -51,6 +51,8 @@ from tests.support.config.config_file import ConfigFile
 USERS_S = 10.0  # when they begin, so that gslb has seen the application work before it fails
 STEP_S = 5.0  # between two commands of an operator
 DROPPED_POLL_S = 15.0  # when users drop a long poll that is never answered
+LEFT_POLLS_S = 1.5, 4.0  # before and after `timeouts.slow`
+KEYSTROKE_S = 0.25  # when a search box cancels a request for the next one
 
 
 def simulate(scenario: Disturbance, folder: Path) -> Trace:
@@ -113,10 +115,10 @@ def _crowds(scenario: Disturbance) -> Iterator[Crowd]:
         body="item=1",
         pause_s=(scenario.fault_s - scenario.quiet_s, scenario.fault_s),
     )
+    # gslb would take digits for an id, and so all of these for one page.
+    names = map("".join, itertools.product("abcdefghij", repeat=3))
+    paths = tuple(f"/page-{name}" for name in itertools.islice(names, scenario.paths))
     if scenario.pages:
-        # gslb would take digits for an id, and so all of these for one page.
-        names = map("".join, itertools.product("abcdefghij", repeat=3))
-        paths = tuple(f"/page-{name}" for name in itertools.islice(names, scenario.paths))
         yield replace(users, paths=paths, write_share=scenario.writes, repeats=scenario.repeats)
     others = replace(users, requests_per_s=1, is_measured=False)
     if scenario.static:
@@ -126,6 +128,12 @@ def _crowds(scenario: Disturbance) -> Iterator[Crowd]:
         open_s = DROPPED_POLL_S if scenario.poll_s == math.inf else scenario.poll_s
         polls = replace(others, requests_per_s=scenario.networks / open_s, paths=(POLL_PATH,))
         yield replace(polls, patience_s=open_s if scenario.poll_s == math.inf else 2 * open_s)
+    for wait_s in LEFT_POLLS_S if scenario.leavers else ():
+        yield replace(
+            others, requests_per_s=scenario.leavers, paths=(POLL_PATH,), patience_s=wait_s
+        )
+    if scenario.cancels:
+        yield replace(others, requests_per_s=scenario.cancels, paths=paths, patience_s=KEYSTROKE_S)
     if scenario.events:
         streams = replace(others, paths=(EVENTS_PATH,), accept="text/event-stream")
         yield replace(streams, requests_per_s=scenario.networks / 10, patience_s=60)

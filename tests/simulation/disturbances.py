@@ -171,6 +171,8 @@ class Disturbance:
         writes: The share of them that are POSTs.
         static: The requests a second for static files.
         polls: Whether the users keep long polls open.
+        leavers: The requests a second for long polls whose users leave after 1.5 s, and after 4 s.
+        cancels: The further requests a second for pages, which users cancel after 0.25 s.
         events: Whether they keep event streams open.
         searches: Whether they search once a second, which hangs during any fault of the application.
         monitor: Whether another network asks for a static file exactly every five seconds.
@@ -223,6 +225,8 @@ class Disturbance:
     writes: float = 0.5
     static: float = 0.0
     polls: bool = False
+    leavers: float = 0.0
+    cancels: float = 0.0
     events: bool = False
     searches: bool = False
     monitor: bool = False

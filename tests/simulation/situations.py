@@ -22,6 +22,7 @@ from tests.simulation.trace import Notification, Request, Trace
 DEFAULT = "usual_s=0.03:pages=4.8:paths=3:writes=0.2:static=3.2:patience_s=30"
 LIMIT_S = 17.0  # the documents say "about 14 s", and this allows one more check
 FAILED_MAX = 0.02  # of the pages, where nobody should notice anything
+SPILL_FAILED_MAX = 0.1  # a region keeps a few requests, to notice its repair
 WAITED_S = 20.0  # a page that is still open at the end has failed only if it has waited this long
 # The settings that a search varies, unless a row has its own.
 VARIED = (
@@ -37,7 +38,8 @@ class Verdict(StrEnum):
     HIDE = "hide"  # the same, and hardly a page fails
     WAIT = "wait"  # servers may go down, but nobody moves
     MOVE = "move"  # within the limit, failing servers are down, users move and new pages work
-    EJECT = "eject"  # the same for the first server, but nobody leaves the region
+    SPILL = "spill"  # the checks pass, but users move, and 90 % of the pages work after the limit
+    EJECT = "eject"  # like MOVE for the first server, but nobody leaves the region
     SHED = "shed"  # the servers work, so they stay up, but spillover may move users
     KEEP = "keep"  # nobody loses a login
     SWITCH = "switch"  # users move, and only one region executes writes at a time (promise 2)
@@ -188,11 +190,15 @@ def mistakes(row: Situation, trace: Trace) -> list[str]:
     move = "users move", 0 <= result.moved_s < math.inf
     recover = f"pages work after {row.limit_s:g} s", result.last_failure_s <= row.limit_s
     work = "nearly all pages work", result.failed <= FAILED_MAX * len(result.pages)
+    late = between(result.pages, scenario.spells[-1].from_s + row.limit_s)
+    mostly_work = sum(one.has_failed for one in late) < SPILL_FAILED_MAX * len(late)
+    spill = f"most pages work after {row.limit_s:g} s", mostly_work
     conditions = {
         Verdict.STAY: [stay_up, stay, work] if scenario.is_served else [stay_up, stay],
         Verdict.HIDE: [stay_up, stay, work],
         Verdict.WAIT: [stay],
         Verdict.MOVE: [go_down, move, recover],
+        Verdict.SPILL: [stay_up, move, spill],
         Verdict.EJECT: [go_down, stay, recover],
         Verdict.SHED: [stay_up],
         Verdict.KEEP: [work, ("nobody loses a login", not result.lost_logins)],

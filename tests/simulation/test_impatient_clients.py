@@ -1,0 +1,62 @@
+"""What operators are told about clients that leave early. situations.txt has who moves."""
+
+import math
+from dataclasses import replace
+from functools import partial
+
+import pytest
+
+from tests.simulation.cluster import Cluster
+from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
+from tests.simulation.helpers import start
+from tests.simulation.processes import clock
+from tests.simulation.trace import NEAREST
+from tests.simulation.website import HEAVY_QUERY, STATIC_PATH, Behaviour, Website
+
+pytestmark = pytest.mark.long
+
+USERS = Crowd("dublin", 4, from_s=0, networks=20, paths=("/page",))
+
+
+def start_site(new_cluster, behaviour: Behaviour, *crowds: Crowd) -> Cluster:
+    cluster = new_cluster(region_count=2)
+    locate_crowds(cluster)
+    cluster.file("gslb.yaml").set("services", {NEAREST: {"regions": cluster.topology.regions}})
+    for name in cluster.topology.servers:
+        cluster.servers[name] = cluster.add(name, partial(Website, behaviour=behaviour))
+    start(cluster)
+    start_crowds(cluster, *crowds)
+    return cluster
+
+
+def test_the_status_shows_that_most_requests_are_cancelled(new_cluster):
+    typing = replace(USERS, requests_per_s=12, patience_s=0.2)
+    cluster = start_site(new_cluster, Behaviour(page_s=0.4), USERS, typing)
+    cluster.wait(40)
+    impact = cluster.status().impact
+    assert "% of the requests end without a response" in impact.text
+    assert impact.level == "ok"
+    assert not cluster.trace.notifications
+
+
+def test_impatient_clients_stay_if_the_other_region_hangs_too(new_cluster):
+    files = replace(USERS, paths=(STATIC_PATH,))
+    cluster = start_site(new_cluster, Behaviour(), replace(USERS, patience_s=1), files)
+    cluster.wait(15)
+    for website in cluster.servers.values():
+        website.change(Behaviour(page_s=math.inf))
+    cluster.wait(70)
+    assert "errors seen by clients" in cluster.status().impact.text
+    assert {one.rule for one in cluster.trace.firing if one.level == "page"} == {"error_rate"}
+    latest = [one for one in cluster.trace.requests if one.at_s > clock.elapsed_s - 10]
+    assert {one.served_by for one in latest} == {"", "dublin"}
+
+
+def test_a_page_for_abandoned_waits_first_recommends_a_longer_timeout(new_cluster):
+    """As with Socket.IO, the long polls have the same path as quick requests."""
+    polls = replace(USERS, requests_per_s=1.5, paths=("/page" + HEAVY_QUERY,), patience_s=4)
+    cluster = start_site(new_cluster, Behaviour(), replace(USERS, requests_per_s=12), polls)
+    cluster.wait(70)
+    [problem] = [one for one in cluster.status().problems if one.rule == "error_rate"]
+    assert problem.level == "page"
+    assert "raise timeouts.slow" in problem.details[0]
