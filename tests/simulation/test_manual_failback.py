@@ -193,6 +193,26 @@ def test_the_sessions_of_the_standby_return_with_the_failback(new_cluster):
     assert request(cluster, "edge-1", Cookie=cookie).headers["x-gslb-region"] == "dublin"
 
 
+@pytest.mark.long
+def test_the_standby_closes_its_connections_after_the_failback(new_cluster):
+    cluster = started(new_cluster)
+    fail_over(cluster)
+    connection = Connection(cluster, "virginia")
+    connection.send_request("/")
+    assert b"Connection: close" not in connection.read_until(b"-web-1")
+    cluster.output("undrain", "dublin")
+    cluster.wait(RETURN_S)
+    connection.send_request("/")
+    assert b"Connection: close" in connection.read_until(b"-web-1")
+
+    cluster.kill("virginia")  # the new node hasn't seen the failback
+    cluster.start("virginia")
+    cluster.wait(RETURN_S)
+    late = Connection(cluster, "virginia")
+    late.send_request("/")
+    assert b"Connection: close" in late.read_until(b"-web-1")
+
+
 def test_a_region_that_waits_still_pages_while_it_has_no_servers(new_cluster):
     cluster = started(new_cluster)
     set_health(cluster, "dublin", 503)

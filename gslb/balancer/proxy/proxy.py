@@ -459,7 +459,8 @@ class Proxy:
 
     def _choose_inspection(self) -> None:
         """Give the routes their additional steps while requests may leave or be refused."""
-        may_leave = self.failover.draining or self.failover.is_held or self.spillover.is_moving
+        is_passive = self.failover.is_held or self.failover.is_standby
+        may_leave = self.failover.draining or is_passive or self.spillover.is_moving
         may_leave = may_leave or self.primary_gate.needs_steps
         self._rules.is_shedding = self.guard.restricts_clients or may_leave
 

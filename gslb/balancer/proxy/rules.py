@@ -280,6 +280,7 @@ class Rules:
     def _leave_until_failback(self, exchange: HttpExchange) -> Verdict | None:
         """Keep a request from servers whose data may be stale, even if no other region takes it."""
         if not self._failover.must_leave(exchange):
+            self._failover.close_at_standby(exchange)
             return None
         return self._failover.leave(exchange, ForFailback()) or Refusal.of("failback_pending")
 

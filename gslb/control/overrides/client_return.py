@@ -3,6 +3,9 @@
 A client with an open connection doesn't ask DNS again, so it would stay here for good after a
 recovery, an undrain or a drill. This region can't tell such clients from its own, who only reconnect.
 Workers carry the decision out: see balancer/proxy/reconnects.py.
+
+This follows an event, and ends two minutes later. That isn't enough for the standby of a manual
+failback, where a late client's writes are lost: see `RegionFailover.close_at_standby`.
 """
 
 from __future__ import annotations
@@ -20,8 +23,6 @@ from gslb.steering.traffic_weight import traffic_weight_of
 ROUND_S = 60.0  # each connection is ended once in this time, so that the handshakes are spread
 # Browsers cache an answer for a minute beyond its TTL, so the first round may bring them here again.
 DURATION_S = 2 * ROUND_S
-# After a manual failback, what clients write to a standby is lost. So it doesn't wait or spread.
-STANDBY_ROUND_S = 1.0
 # In a slow start, most clients would come here again. Each edge has its own, which no region sees.
 SLOW_START_S = RISE_S * (len(WEIGHTS) - 1)
 
@@ -52,9 +53,8 @@ class ClientReturn:
             if not service or now >= returned_at + service.ttl_max_s + DURATION_S:
                 del self._returned_at[name, region]
                 continue
-            is_standby = self._here in status.standbys.get(name, ())
-            if is_standby or now >= returned_at + service.ttl_max_s:
-                rounds_s[name] = STANDBY_ROUND_S if is_standby else ROUND_S
+            if now >= returned_at + service.ttl_max_s:
+                rounds_s[name] = ROUND_S
                 active.add((name, region))
 
         if begun := active - self._active:

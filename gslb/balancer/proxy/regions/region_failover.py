@@ -90,6 +90,7 @@ class RegionFailover:
         session_share: The share of the sessions that stay during a drain. See Status.
         is_held: Whether this region is held for manual failback of any service.
         moved_services: See `local_service.moved_services`.
+        is_standby: Whether it is in `Status.standbys` for any.
     """
 
     # `swap` sets these.
@@ -106,6 +107,7 @@ class RegionFailover:
         self.session_share = 1.0
         self.is_held = False
         self.moved_services = frozenset[str]()
+        self.is_standby = False
 
     # Worlds
 
@@ -136,6 +138,7 @@ class RegionFailover:
         self.session_share = status.session_share
         self.is_held = local_service.is_held(self.regions)
         self.moved_services = local_service.moved_services(self.regions)
+        self.is_standby = any(self.regions.here in names for names in status.standbys.values())
 
         # Keep retries from regions that are down or drain. The pool for sessions is exempt, because
         # a draining region still serves its sessions.
@@ -248,6 +251,17 @@ class RegionFailover:
         )
 
     # To another region. With `keeps_session`, only the request leaves, and its sticky session stays.
+
+    def close_at_standby(self, exchange: HttpExchange) -> None:
+        """Make a client ask DNS again, which would otherwise go on writing here after a failback.
+
+        Its request isn't forwarded: this node may have missed a hold, and the primary be stale.
+        """
+        if not self.is_standby or exchange.hop is not None or exchange.request.private is not None:
+            return
+        service = self.regions.service_of(self._facts(exchange))
+        if self.regions.here in self.regions.status.standbys.get(service, ()):
+            _close_after_response(exchange)
 
     def leave(
         self, exchange: HttpExchange, purpose: Failover, *, keeps_session: bool = False
