@@ -19,6 +19,7 @@ from gslb.health.passive.passive_checks import (
     PATHS_MAX,
     PathHistory,
     RequestCounts,
+    RequestProgress,
     RequestSample,
     remember,
 )
@@ -52,7 +53,11 @@ class UnansweredRequests:
             remember(self._since_answer, vote.failed_path, count, PATHS_MAX)
 
         answers = Counter(vote.good_path for vote in sample.votes if vote.was_served)
-        answers.update(sample.slow_answers)
+        # A vote has only its network's last URL, which may be the image that follows each search.
+        completed = (
+            one.path for one in sample.progress if one.progress is RequestProgress.COMPLETED
+        )
+        answers |= Counter(completed) | Counter(sample.slow_answers)
         # One cancellation must not let all answers of a busy URL hide the hang of the others.
         answered = sum(min(n, self._since_answer.pop(path, 0)) for path, n in answers.items())
         change = sum(min(vote.failed, PER_VOTE_MAX) for vote in suspects) - ANSWER_WEIGHT * answered
