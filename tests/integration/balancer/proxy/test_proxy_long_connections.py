@@ -5,13 +5,14 @@ The regions have a clock that only the test advances. Their servers keep everyth
 
 import asyncio
 import contextlib
+from dataclasses import replace
 
 import pytest
 
 from gslb.balancer.proxy.long_connections import FINISH_S
 from gslb.health.services.leadership import find_leader
 from gslb.http.websocket import CLOSE
-from gslb.model import RegionStatus, State
+from gslb.model import RegionStatus, RequestLogRule, State
 from tests.integration.balancer.proxy.frontdoor_cluster import NAMES, WWW, request
 from tests.integration.balancer.proxy.grpc_cluster import CALL, GrpcCluster
 from tests.support.clocks.async_wait import until
@@ -196,6 +197,24 @@ async def test_a_region_ends_what_it_has_forwarded_to_a_former_leader(clients):
     await clients.open_all("us")
     clients.region_sees("us", **led_by("us"))
     await clients.advance(FINISH_S, TUNNELS | STREAMS)
+
+
+async def test_the_access_log_says_why_a_stream_was_ended(clients, tmp_path):
+    file = tmp_path / "access.log"
+    proxy, plan = clients.regions["eu"]
+    rule = RequestLogRule(str(file), "{path} {reason}", 1.0)
+    clients.regions["eu"] = proxy, replace(plan, access_log=rule)
+    clients.region_sees("eu")
+    await clients.open_all("eu")
+    clients.region_sees("eu", **led_by("us"))
+    await clients.advance(FINISH_S, TUNNELS | STREAMS)
+
+    def moved():
+        clients.now += 0.1  # the log is written by a sweep
+        lines = file.read_text().splitlines() if file.exists() else ()
+        return {line.split()[0].rpartition("/")[2] for line in lines if "stream_moved" in line}
+
+    await until(lambda: moved() == STREAMS.keys())
 
 
 async def test_a_call_can_finish_in_its_time(clients):

@@ -7,6 +7,7 @@ import pytest
 
 from gslb.model import RegionStatus, State, Status, World
 from tests.integration.balancer.proxy.connection_logins import authenticate_connections, negotiate
+from tests.integration.balancer.proxy.frontdoor_cluster import WWW, Cluster
 from tests.support.clocks.async_wait import until
 from tests.support.http.http2_client import Http2Client
 from tests.support.proxy.proxy_harness import OK, read_body, read_head, talk
@@ -64,6 +65,22 @@ async def test_a_connection_from_another_region_stays(start, backend):
     [connection] = there.proxy.connections
     await end_connections(there)
     assert not connection.writer.closing
+
+
+async def test_a_connection_from_an_edge_stays(tmp_path, backend):
+    cluster = Cluster(tmp_path, backend)
+    await cluster.run(
+        clock=asyncio.get_running_loop().time, service={"frontdoor": {"mode": "proxy"}}
+    )
+    with contextlib.ExitStack() as stack:
+        stack.callback(lambda: [stop() for stop in cluster.stops])
+        assert await cluster.who() == "eu"
+        proxy, _ = cluster.regions["eu"]
+        [connection] = proxy.connections
+        cluster.region_sees("eu", reconnects={WWW: 1.0})
+        await asyncio.sleep(ROUNDS_S)
+        assert connection in proxy.connections
+        assert not connection.writer.closing
 
 
 def streaming(may_finish):

@@ -8,6 +8,7 @@ from gslb.health.passive.passive_checks import (
     PathHistory,
     RequestCounts,
     RequestGroup,
+    RequestProgress,
     RequestSample,
     Score,
     VoteTally,
@@ -34,6 +35,9 @@ class Pool:
             tally.add_unanswered(network, path, waited_s)
         for network, path in enumerate(answers, start=len(cancels)):
             tally.add_good(network, path, took_s)
+        return self.judge(tally)
+
+    def judge(self, tally: VoteTally) -> RequestSample:
         sample = self._unanswered.judge(tally.sample(RequestGroup("www", "web")), self._paths)
         self._paths.add(sample.votes)
         return sample
@@ -71,3 +75,27 @@ def test_cancellations_are_harmless_again_after_the_repair():
     for _ in range(600):
         pool.second([PAGE] * 50)
     assert pool.second([PAGE] * 8, [PAGE] * 2).counts.failed == 0
+
+
+def test_a_search_box_fails_nothing_if_an_image_follows_each_answer():
+    """The vote of such a network names only the image."""
+    pool = Pool()
+    for _ in range(30):
+        tally = VoteTally()
+        for network in range(8):
+            tally.add_unanswered(network, PAGE, waited_s=4 * USUAL_S)
+        for network in range(8, 10):
+            tally.add_good(network, PAGE, waited_s=6 * USUAL_S)
+            tally.add_progress(network, PAGE, RequestProgress.COMPLETED, "web-1")
+            tally.add_good(network, FILE, waited_s=USUAL_S)
+        assert pool.judge(tally).counts.failed == 0
+
+
+def test_one_client_that_resets_its_requests_fails_nothing_while_others_are_served():
+    pool = Pool()
+    for _ in range(30):
+        tally = VoteTally()
+        for _ in range(1000):
+            tally.add_unanswered(0, PAGE, waited_s=1.0)
+        tally.add_good(1, PAGE, waited_s=USUAL_S)
+        assert pool.judge(tally).counts.failed == 0

@@ -121,3 +121,47 @@ uvloop.run(main())
 def test_silent_clients_learn_that_their_server_has_vanished():
     command = ["unshare", "--net", sys.executable, "-c", SUBSCRIBERS]
     subprocess.run(command, cwd=Path(__file__).parents[5], check=True, timeout=60)
+
+
+# The server stays reachable for new connections. Nothing but the retransmissions can end the old one in time.
+SHARED_CONNECTION = r"""
+import asyncio, subprocess, uvloop
+from dataclasses import replace
+from gslb.balancer.proxy.proxy import Proxy
+from gslb.balancer.proxy.servers import dead_peers
+from tests.support.http.http2_server import serving
+from tests.support.measuring.counters import local_counters
+from tests.support.proxy.proxy_harness import Backend, plan_of, pool_of, talk
+
+dead_peers.SILENT_S = 1
+GET = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
+ports = []
+
+async def answer(call):
+    call.head()
+    await call.send(b"ok", trailers=[("done", "1")])
+
+async def serve(backend, reader, writer):
+    ports.append(writer.get_extra_info("peername")[1])
+    await serving(answer)(backend, reader, writer)
+
+async def main():
+    subprocess.run("ip link set lo up", shell=True, check=True)
+    plan = plan_of(replace(pool_of([await Backend(serve).start(9000)]), http2=True))
+    proxy = Proxy(plan, local_counters(plan))
+    await asyncio.get_running_loop().create_server(proxy.protocol, "127.0.0.1", 8000)
+    assert b" 200 " in await talk(8000, GET)
+    drop = "table ip t { chain c { type filter hook input priority 0; tcp sport %d drop; }; }"
+    subprocess.run(["nft", drop % ports[0]], check=True)
+    await talk(8000, GET)
+    assert b" 200 " in await talk(8000, GET)
+    assert len(ports) == 2
+
+uvloop.run(main())
+"""
+
+
+@pytest.mark.needs("namespaces", "unshare", "ip", "nft")
+def test_a_shared_http2_connection_is_replaced_when_its_path_is_lost():
+    command = ["unshare", "--net", sys.executable, "-c", SHARED_CONNECTION]
+    subprocess.run(command, cwd=Path(__file__).parents[5], check=True, timeout=60)
