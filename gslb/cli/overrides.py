@@ -102,8 +102,8 @@ override_options = together(
     callback=_request_field,
     metavar="TIME",
     help=(
-        "How long a region keeps its sticky sessions and WebSockets, such as 1h [default: until "
-        "they end; with a manual failback, not at all]."
+        "How long a region keeps its sticky sessions, WebSockets, gRPC calls and event streams, "
+        "such as 1h [default: until they end; with a manual failback, not at all]."
     ),
 )
 @click.option(

@@ -3,7 +3,8 @@
 Most requests that are cancelled so early mean nothing: a search box cancels one with each keystroke.
 So such a request counts as failed only if both of these are true:
 
-- Its URL has been served before, and its client has waited far longer than is usual for it.
+- Its URL has been served before, and its client has waited far longer than is usual for it, and for
+  at least 0.1 s (`WAITED_S`). Workers report a shorter wait as 0.
 - The pool answers almost no request for the URLs of such requests. Other URLs don't count, because
   static files are still served while the database hangs.
 
