@@ -34,7 +34,7 @@ def start_site(new_cluster, behaviour: Behaviour, *crowds: Crowd, routes=()) -> 
     return cluster
 
 
-def test_the_status_shows_that_most_requests_are_cancelled(new_cluster):
+def test_the_status_shows_that_most_requests_are_unanswered(new_cluster):
     typing = replace(USERS, requests_per_s=12, patience_s=0.2)
     cluster = start_site(new_cluster, Behaviour(page_s=0.4), USERS, typing)
     cluster.wait(40)

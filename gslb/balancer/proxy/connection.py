@@ -524,7 +524,7 @@ class Connection(ClientSide):
             return
         self.handler.count_departure()
         if self._departure.has_given_up and self.request.phase in BEFORE_RESPONSE:
-            self.handler.exchange.became_unwanted(self._departure.closed_at)
+            self.handler.exchange.client_gave_up(self._departure.closed_at)
         self.deadline = self.runtime.now + LEAVE_S
         self.socket.pause(CLIENT_LEFT)
         self.request.became_last()

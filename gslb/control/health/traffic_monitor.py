@@ -353,11 +353,11 @@ class TrafficMonitor(Component):
             for key, counts in recent.items()
             if counts.slow and self._passive_health.is_slow(key, now)
         }
-        cancelled = {
-            key: (counts.cancelled, counts.cancelled + counts.requests, COMPARE_S)
+        unanswered = {
+            key: (counts.unanswered, counts.unanswered + counts.requests, COMPARE_S)
             for key, counts in recent.items()
-            if counts.cancelled + counts.failed > counts.requests - counts.failed
-            and counts.cancelled
+            if counts.unanswered + counts.failed > counts.requests - counts.failed
+            and counts.unanswered
         }
         rejecting = {}
         for name, current in new.pools.items():
@@ -381,7 +381,7 @@ class TrafficMonitor(Component):
             recovered=self._error_rows("recovered", recovered),
             client_errors=self._error_rows("4xx", rejecting),
             slow=self._error_rows("slow", slow),
-            cancelled=self._error_rows("cancelled", cancelled),
+            unanswered=self._error_rows("unanswered", unanswered),
             forwarded=self._forwarded_services(by_group),
             received_per_s=received.requests / MEASURED_S,
             forwarded_per_s=_forwarded_per_s(by_group),
@@ -497,7 +497,7 @@ class TrafficMonitor(Component):
         """Return the rows of the pools with the most errors, and remember when these began.
 
         Args:
-            kind: "failed", "recovered", "slow", "cancelled" or "4xx". Only the first has clients.
+            kind: "failed", "recovered", "slow", "unanswered" or "4xx". Only the first has clients.
             errors: The number of errors and of all requests, and the time in which they were counted.
             interrupted: Those that get no row, but keep their start in case the errors return.
         """

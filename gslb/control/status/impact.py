@@ -7,9 +7,9 @@ It first says what the clients of the services get now, and since when. The firs
 3. Another region serves them, because their own is slow or failing.
 4. They get far more 4xx responses than usual.
 5. Their requests are slow.
-6. Requests fail only for a few networks, or most are cancelled, or they no longer fail, or the error
-   rate is normal. This isn't said while something else pages: clients may then fail where nothing
-   counts them, as with an expired certificate.
+6. Requests fail only for a few networks, or most are unanswered, or they no longer fail, or the
+   error rate is normal. This isn't said while something else pages: clients may then fail where
+   nothing counts them, as with an expired certificate.
 
 Then it names the cause. Pages come before tickets, and within each the largest subject comes first:
 a site, a region or an edge, a pool, a server. If none of the above applies, the cause stands alone.
@@ -157,8 +157,8 @@ def _without_impact(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpact
     level: ImpactLevel = "unknown" if may_be_affected else "ok"
     # Rule 1 has taken all other failures.
     few = _of_rows(facts, attrgetter("failing"), f"{_SEEN} of a few networks, or in long polls")
-    cancelled = _of_rows(facts, attrgetter("cancelled"), "of the requests end without a response")
-    if minor := few or cancelled or _recovery(facts):
+    unanswered = _of_rows(facts, attrgetter("unanswered"), "of the requests end without a response")
+    if minor := few or unanswered or _recovery(facts):
         # The measured problems are about a longer time, and would contradict it.
         cause = _largest(facts, [one for one in facts.problems if not _has_ended(facts, one)])
         if cause is None or cause.level != "page":

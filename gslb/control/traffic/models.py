@@ -150,7 +150,7 @@ class TrafficReport:
         waiting: Those whose requests wait right now.
         client_errors: The services with more 4xx responses than usual.
         slow: The services with many slow requests. `error_rate` is the share of those.
-        cancelled: The same for those in which most requests end early, without a response.
+        unanswered: The same for those in which most requests end early, without a response.
         forwarded: The services whose clients are sent to other regions.
         received_per_s: The requests that clients send to this node, wherever they are served.
         forwarded_per_s: Those of them that other regions serve.
@@ -171,7 +171,7 @@ class TrafficReport:
     waiting: OrDefault[Annotated[tuple[Row[WaitingService], ...], Entries(ROWS_MAX)]] = ()
     client_errors: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
     slow: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
-    cancelled: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
+    unanswered: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
     forwarded: OrDefault[Annotated[tuple[Row[ForwardedService], ...], Entries(ROWS_MAX)]] = ()
     received_per_s: OrDefault[Quantity | None] = None
     forwarded_per_s: OrDefault[RatesByRegion] = field(default_factory=dict)

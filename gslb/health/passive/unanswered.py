@@ -1,10 +1,10 @@
 """Finds a hang whose clients leave before their requests are slow, as after a deadline of 1 s.
 
-Most requests that are cancelled so early mean nothing: a search box cancels one with each keystroke.
+Most of these unanswered requests mean nothing: a search box cancels one with each keystroke.
 So such a request counts as failed only if both of these are true:
 
 - Its URL has been served before, and its client has waited far longer than is usual for it, and for
-  at least 0.1 s (`WAITED_S`). Workers report a shorter wait as 0.
+  at least 0.1 s (`WAITED_S` in departure.py). Workers report a shorter wait as 0.
 - The pool answers almost no request for the URLs of such requests. Other URLs don't count, because
   static files are still served while the database hangs.
 
@@ -28,13 +28,14 @@ from gslb.health.passive.passive_checks import (
 USUAL_FACTOR = 3
 PER_VOTE_MAX = 3  # requests of one network
 # An unanswered request adds one to the balance, and an answer takes this much away. So the balance
-# exceeds it only after as many such requests, and while less than about 5 % are answered.
+# grows only while less than about 5 % are answered.
 ANSWER_WEIGHT = 20
-BALANCE_MAX = 2 * ANSWER_WEIGHT
+BALANCE_THRESHOLD = 20  # above this, unanswered requests have failed
+BALANCE_MAX = BALANCE_THRESHOLD + ANSWER_WEIGHT  # so one answer ends that
 
 
 class UnansweredRequests:
-    """Judges the early cancellations of one `RequestGroup`. Pass each of its samples to `judge`."""
+    """Judges the unanswered requests of one `RequestGroup`. Pass each of its samples to `judge`."""
 
     def __init__(self, balance: int = 0) -> None:
         self.balance = balance
@@ -59,16 +60,16 @@ class UnansweredRequests:
             one.path for one in sample.progress if one.progress is RequestProgress.COMPLETED
         )
         answers |= Counter(completed) | Counter(sample.slow_answers)
-        # One cancellation must not let all answers of a busy URL hide the hang of the others.
+        # One unanswered request must not let all answers of a busy URL hide the hang of the others.
         answered = sum(min(n, self._since_answer.pop(path, 0)) for path, n in answers.items())
         change = sum(min(vote.failed, PER_VOTE_MAX) for vote in suspects) - ANSWER_WEIGHT * answered
         self.balance = max(0, min(BALANCE_MAX, self.balance + change))
-        if self.balance <= ANSWER_WEIGHT or not suspects:
+        if self.balance <= BALANCE_THRESHOLD or not suspects:
             return sample
 
-        # The votes may be a selection, and stand for all of the cancelled requests.
+        # The votes may be a selection, and stand for all of the unanswered requests.
         share = sum(vote.failed for vote in suspects) / sum(one.failed for one in sample.unanswered)
-        failed = round(share * sample.counts.cancelled)
+        failed = round(share * sample.counts.unanswered)
         votes = (vote._replace(requests=vote.failed, bad=vote.failed) for vote in suspects)
         return sample._replace(
             counts=RequestCounts.sum((sample.counts, RequestCounts(failed, 0, failed, -failed))),

@@ -93,7 +93,7 @@ async def test_deadline_exceeded_is_a_failure_once_no_call_succeeds(api):
         assert await api.call(b'"OK"') == "OK"
         assert await api.call(b'"DEADLINE_EXCEEDED"') == "DEADLINE_EXCEEDED"
         counts = api.report()
-    assert (counts.failed, counts.cancelled) == (0, BALANCE_MAX)
+    assert (counts.failed, counts.unanswered) == (0, BALANCE_MAX)
 
     for _ in range(BALANCE_MAX):
         await api.call(b'"DEADLINE_EXCEEDED"')
@@ -107,6 +107,6 @@ async def test_calls_that_are_reset_are_counted_but_open_no_breaker(api):
         call = api.method(b'"hang"', timeout=WAIT_S)
         await until(lambda number=number: api.calls == number)
         call.cancel()
-    await until(lambda: (counts := api.report()).cancelled + counts.failed == 5)
+    await until(lambda: (counts := api.report()).unanswered + counts.failed == 5)
     assert await api.call(b'"OK"') == "OK"
     assert (api.is_server_in_use, api.calls) == (True, 6)

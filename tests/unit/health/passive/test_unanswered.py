@@ -28,13 +28,13 @@ class Pool:
         for _ in range(300):
             self.second(answers=[PAGE, FILE])
 
-    def second(self, cancels=(), answers=(), waited_s=1.0, took_s=USUAL_S) -> RequestSample:
+    def second(self, unanswered=(), answers=(), waited_s=1.0, took_s=USUAL_S) -> RequestSample:
         """Each request comes from another network."""
         tally = VoteTally()
-        for network, path in enumerate(cancels):
-            tally.add_unanswered(network, path, waited_s)
-        for network, path in enumerate(answers, start=len(cancels)):
-            tally.add_good(network, path, took_s)
+        for network, path in enumerate(unanswered):
+            tally.add_unanswered(network, path, waited_s=waited_s)
+        for network, path in enumerate(answers, start=len(unanswered)):
+            tally.add_good(network, path, waited_s=took_s)
         return self.judge(tally)
 
     def judge(self, tally: VoteTally) -> RequestSample:
@@ -44,22 +44,22 @@ class Pool:
 
 
 @pytest.mark.parametrize(
-    ("cancels", "answers", "waited_s", "failed"),
+    ("unanswered", "answers", "waited_s", "failed"),
     [
         pytest.param([PAGE] * 10, [], 1.0, 10, id="a hang"),
         pytest.param([PAGE] * 10, [FILE] * 30, 1.0, 10, id="a hang beside static files"),
         pytest.param([PAGE] * 500, [], 1.0, 500, id="more networks than votes"),
-        pytest.param([PAGE] * 50 + [FILE], [FILE] * 40, 1.0, 51, id="one file is cancelled, too"),
+        pytest.param([PAGE] * 50 + [FILE], [FILE] * 40, 1.0, 51, id="one file is unanswered, too"),
         pytest.param([PAGE] * 10, [], math.inf, 10, id="DEADLINE_EXCEEDED"),
         pytest.param([PAGE] * 10, [], 2 * USUAL_S, 0, id="hardly longer than usual"),
         pytest.param([PAGE] * 90, [PAGE] * 10, 1.0, 0, id="a search box"),
         pytest.param([b"/new"] * 10, [], math.inf, 0, id="a URL that was never served"),
     ],
 )
-def test_cancelled_requests_fail_only_in_a_hang(cancels, answers, waited_s, failed):
+def test_unanswered_requests_fail_only_in_a_hang(unanswered, answers, waited_s, failed):
     pool = Pool()
-    *_, last = (pool.second(cancels, answers, waited_s) for _ in range(10))
-    assert last.counts == RequestCounts(len(answers) + failed, 0, failed, len(cancels) - failed)
+    *_, last = (pool.second(unanswered, answers, waited_s) for _ in range(10))
+    assert last.counts == RequestCounts(len(answers) + failed, 0, failed, len(unanswered) - failed)
     assert bool(Score.of(last.votes).failed) == bool(failed)
 
 
@@ -70,7 +70,7 @@ def test_a_hang_is_found_after_a_gradual_slowdown():
     assert pool.second([PAGE] * 50).counts.failed == 50
 
 
-def test_cancellations_are_harmless_again_after_the_repair():
+def test_unanswered_requests_are_harmless_again_after_the_repair():
     pool = Pool()
     for _ in range(600):
         pool.second([PAGE] * 50)
