@@ -93,6 +93,7 @@ from gslb.model.traffic_weights import (
     TrafficWeight,
 )
 from gslb.model.world import (
+    RECONNECT_ROUND_S,
     GeoSource,
     Leadership,
     Plan,

@@ -19,6 +19,9 @@ from gslb.model.steering import Claims, Service, State, below, closest
 from gslb.model.traffic_weights import FULL_WEIGHT, PoolSpillover, ServicePool, TrafficWeight
 from gslb.model.zones import Zone, ZoneUpdates
 
+# For `Status.reconnects`, each connection is ended once in this time, which spreads the handshakes.
+RECONNECT_ROUND_S = 60.0
+
 
 @dataclass(frozen=True, slots=True)
 class GeoSource:
@@ -250,8 +253,8 @@ class Status:
         limit_shares: The pools whose slots the region's other nodes are using, too.
         unreachable_primaries: The pools that don't wait for a primary, because another region
             still reaches it (health/unreachable_primary.py).
-        reconnects: The services whose clients should ask DNS again, each with the seconds over which
-            that is spread. "" stands for all other Hosts. See control/overrides/client_return.py.
+        reconnects: The services whose clients should ask DNS again. While there are any, so should
+            those of Hosts that name no service. See control/overrides/client_return.py.
     """
 
     generation: int = 0
@@ -290,7 +293,7 @@ class Status:
     forwards_without_hold: frozenset[str] = frozenset()
     limit_shares: Mapping[str, LimitShare] = field(default_factory=dict)
     unreachable_primaries: frozenset[str] = frozenset()
-    reconnects: Mapping[str, float] = field(default_factory=dict)
+    reconnects: frozenset[str] = frozenset()
 
     def claims_for(self, name: str, service: str) -> Claims:
         """Return the claims for a name of a service, or else those for the service's own name."""

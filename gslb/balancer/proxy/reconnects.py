@@ -1,7 +1,11 @@
 """Ends the connections of clients one after another, so that they ask DNS again.
 
-Control says for which services, and how fast (`Status.reconnects`). No connection is closed here: its
-client gets GOAWAY, or `Connection: close` with its next response. So no request fails or is cut.
+Control says for which services (`Status.reconnects`). No connection is closed here: its client gets
+GOAWAY, or `Connection: close` with its next response. So no request fails or is cut.
+
+A Host that names no service may lead here by a CNAME to any of them, so its connections are ended
+while those of any service are. A region name (`Service.home`) counts as such a Host: it leads here
+while its own region is lost, but control never lists it, only the services that use it.
 """
 
 from __future__ import annotations
@@ -14,35 +18,38 @@ from gslb.balancer.proxy.connection import Connection
 from gslb.http.listeners.http2_connection import Http2Connection
 from gslb.http.request import host_name
 from gslb.http.sweeper import Sweep, surviving
-from gslb.model import World
+from gslb.model import RECONNECT_ROUND_S, World
 
 
 class Reconnects:
     """In each round, gives every connection of a service a random time at which it is ended."""
 
     def __init__(self) -> None:
-        self._next_round_at: dict[str, float] = {}  # by service
+        self._round_ends_at: dict[str | None, float] = {}  # by service; None for the other Hosts
         # An HTTP/2 connection has a Connection for each stream, and those come and go.
-        self._due: dict[Connection | Http2Connection, tuple[float, str]] = {}
+        self._due: dict[Connection | Http2Connection, tuple[float, str | None]] = {}
 
     def sweep(self, connections: Collection[Connection], world: World, now: float) -> Sweep:
-        plan, rounds_s = world.plan, world.status.reconnects
-        running = {name: at for name, at in self._next_round_at.items() if at > now}
-        begun = {name: now + rounds_s[name] for name in rounds_s.keys() - running.keys()}
-        self._next_round_at = {name: (begun.get(name) or running[name]) for name in rounds_s}
+        plan, services = world.plan, world.status.reconnects
+        names = {*services, None} if services else set()
+        running = {
+            name: at for name, at in self._round_ends_at.items() if name in names and at > now
+        }
+        begun, ends_at = names - running.keys(), now + RECONNECT_ROUND_S
+        self._round_ends_at = running | dict.fromkeys(begun, ends_at)
 
         for each in surviving(self._due):
             due_at, name = self._due[each]
-            if name not in rounds_s or (due_at <= now and _end(each, connections)):
+            if name not in names or (due_at <= now and _end(each, connections)):
                 del self._due[each]
             yield
 
         for connection in surviving(connections if begun else ()):
             service = plan.services.get(plan.service_of(host_name(connection.request.host)))
-            name = service.name if service and not service.home else ""
+            name = service.name if service and not service.home else None
             if name in begun and connection.may_reconnect:
                 whole = connection.transport.get_extra_info("http2") or connection
-                due_at = random.uniform(now, begun[name])  # noqa: S311 - it is no secret
+                due_at = random.uniform(now, ends_at)  # noqa: S311 - it is no secret
                 self._due.setdefault(whole, (due_at, name))
             yield
 

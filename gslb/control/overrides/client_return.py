@@ -16,13 +16,12 @@ from dataclasses import replace
 from gslb.common.text import some_names
 from gslb.control.overrides.manual_failback import regions_with_clients
 from gslb.health.regions.observed_weight import RISE_S, WEIGHTS
-from gslb.model import Plan, RegionStatus, Service, Spillover, State, Status
+from gslb.model import RECONNECT_ROUND_S, Plan, RegionStatus, Service, Spillover, State, Status
 from gslb.steering.restrictions import follows_leader
 from gslb.steering.traffic_weight import traffic_weight_of
 
-ROUND_S = 60.0  # each connection is ended once in this time, so that the handshakes are spread
 # Browsers cache an answer for a minute beyond its TTL, so the first round may bring them here again.
-DURATION_S = 2 * ROUND_S
+DURATION_S = 2 * RECONNECT_ROUND_S
 # In a slow start, most clients would come here again. Each edge has its own, which no region sees.
 SLOW_START_S = RISE_S * (len(WEIGHTS) - 1)
 
@@ -41,20 +40,18 @@ class ClientReturn:
         self._returned_at: dict[tuple[str, str], float] = {}  # when DNS gives it that share
         self._active: set[tuple[str, str]] = set()
 
-    def evaluate(self, plan: Plan, status: Status, now: float) -> dict[str, float]:
+    def evaluate(self, plan: Plan, status: Status, now: float) -> frozenset[str]:
         """Return `Status.reconnects`, given the last published Status."""
         if status.generation != self._generation and not status.stale:
             self._generation = status.generation
             self._observe(plan, status, now)
 
-        rounds_s, active = {}, set()
+        active = set()
         for (name, region), returned_at in list(self._returned_at.items()):
             service = plan.services.get(name)
             if not service or now >= returned_at + service.ttl_max_s + DURATION_S:
                 del self._returned_at[name, region]
-                continue
-            if now >= returned_at + service.ttl_max_s:
-                rounds_s[name] = ROUND_S
+            elif now >= returned_at + service.ttl_max_s:
                 active.add((name, region))
 
         if begun := active - self._active:
@@ -62,8 +59,7 @@ class ClientReturn:
             text = "ending the client connections of %s, so that clients can return to %s"
             log.info(text, names, regions)
         self._active = active
-        # Any other Host may lead here by a CNAME, or be the name of the region that is back.
-        return rounds_s | {"": min(rounds_s.values())} if rounds_s else {}
+        return frozenset(name for name, _ in active)
 
     def _observe(self, plan: Plan, status: Status, now: float) -> None:
         """Note the regions whose share has risen. The first one that is known is no rise (rule 36)."""

@@ -5,6 +5,7 @@ import contextlib
 
 import pytest
 
+from gslb.balancer.proxy import reconnects
 from gslb.model import RegionStatus, State, Status, World
 from tests.integration.balancer.proxy.connection_logins import authenticate_connections, negotiate
 from tests.integration.balancer.proxy.frontdoor_cluster import WWW, Cluster
@@ -19,8 +20,13 @@ KEPT = GET.replace(b"Connection: close\r\n", b"")
 ROUNDS_S = 4  # on the loop's clock, several rounds are over by then
 
 
-async def end_connections(running, service="www.example.com"):
-    running.proxy.swap(World(running.plan, Status(reconnects={service: 1.0})))
+@pytest.fixture(autouse=True)
+def _short_rounds(monkeypatch):
+    monkeypatch.setattr(reconnects, "RECONNECT_ROUND_S", 1.0)
+
+
+async def end_connections(running, service=WWW):
+    running.proxy.swap(World(running.plan, Status(reconnects=frozenset({service}))))
     await asyncio.sleep(ROUNDS_S)
 
 
@@ -39,13 +45,14 @@ async def connected(running):
         yield is_last
 
 
-async def test_only_the_connections_of_the_service_end_after_one_more_response(start, backend):
+@pytest.mark.parametrize("service", [WWW, "shop.example.com"])
+async def test_the_connections_of_the_service_and_of_unknown_hosts_end(start, backend, service):
     running = await start(region_plan("eu-west", [await backend()], {"us-east": 1}))
     other = KEPT.replace(b"www.example.com", b"wiki.example.org")
     async with connected(running) as first, connected(running) as second:
         assert [await first(), await second(other)] == [False, False]
-        await end_connections(running)
-        assert [await first(), await second(other)] == [True, False]
+        await end_connections(running, service)
+        assert [await first(), await second(other)] == [service == WWW, True]
 
 
 async def test_a_connection_with_a_login_stays(start, backend):
@@ -77,7 +84,7 @@ async def test_a_connection_from_an_edge_stays(tmp_path, backend):
         assert await cluster.who() == "eu"
         proxy, _ = cluster.regions["eu"]
         [connection] = proxy.connections
-        cluster.region_sees("eu", reconnects={WWW: 1.0})
+        cluster.region_sees("eu", reconnects=frozenset({WWW}))
         await asyncio.sleep(ROUNDS_S)
         assert connection in proxy.connections
         assert not connection.writer.closing
@@ -115,7 +122,7 @@ async def test_an_http2_client_gets_goaway_and_keeps_its_stream(http2, backend):
     async with Http2Client(running.port) as client:
         stream = client.request()
         await until(lambda: client.replies[stream].body)
-        await end_connections(running, service="")
+        await end_connections(running)
         assert client.goaway
         assert [one.request.server is not None for one in running.proxy.connections] == [True]
         may_finish.set()
