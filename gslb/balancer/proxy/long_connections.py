@@ -12,6 +12,13 @@ when its session has to leave a drain, which after `force down` is at once.
 
 The state of a server is no reason to leave, except with `close_on_down`. Before a worker stops, only
 WebSockets are asked to leave.
+
+In a drain, the session share falls from 1 to 0, and a connection's turn comes when the share reaches
+its session's unit. But a request that begins after its turn had nowhere else to go, and must stay. So
+`_drain_steps` notes the worker's last request number at each share. With {0.8: 100, 0.5: 140}, the
+turn of the unit 0.9 came after request 100, and that of 0.6 after request 140. So request 120 stays
+with 0.9, and leaves with 0.6. The turn of 0.3 hasn't come yet. If the share rises again, the steps
+below it are forgotten.
 """
 
 from __future__ import annotations
@@ -53,14 +60,11 @@ class LongConnections:
 
     # The rule
 
-    def _must_leave(self, connection: Connection, *, for_standby: bool) -> bool:
+    def _must_leave(self, connection: Connection) -> bool:
         """Whether a server has a tunnel or a request that, if it is long, must not stay."""
-        if connection.phase not in (BUSY, TUNNEL):
-            return False
-        request, exchange = connection.request, connection.handler.exchange
-        if request.phase not in (WAITING, STREAMING) or request.is_check or exchange.is_past_server:
-            return False
-        return (for_standby and self._is_at_standby(exchange)) or self._is_drained(connection)
+        return _is_at_server(connection) and (
+            self._is_at_standby(connection.handler.exchange) or self._is_drained(connection)
+        )
 
     def _is_at_standby(self, exchange: HttpExchange) -> bool:
         is_held = not exchange.placement.region and self._failover.must_leave(exchange)
@@ -71,11 +75,13 @@ class LongConnections:
         if not self._drain_steps:
             return False
         # Other tunnels can't be asked to reconnect, so they stay as long as the last session.
-        is_last = connection.phase == TUNNEL and not connection.tunnel.is_websocket
-        unit = 0.0 if is_last else connection.handler.session_unit()
-        turn = min((last for step, last in self._drain_steps.items() if step <= unit), default=-1)
+        leaves_last = connection.phase == TUNNEL and not connection.tunnel.is_websocket
+        unit = 0.0 if leaves_last else connection.handler.session_unit()
+        numbers_since_turn = [last for share, last in self._drain_steps.items() if share <= unit]
+        has_turn_come = bool(numbers_since_turn)
         # One that began after its turn has nowhere else to go, and would only come back.
-        return connection.request.number <= turn and self._failover.has_other
+        began_before_turn = has_turn_come and connection.request.number <= min(numbers_since_turn)
+        return began_before_turn and self._failover.has_other
 
     # Its events
 
@@ -85,7 +91,7 @@ class LongConnections:
             with connection.contained():
                 if connection.phase == BUSY and self._is_at_standby(connection.handler.exchange):
                     connection.handler.leave_standby()
-                if self._must_leave(connection, for_standby=True):
+                if self._must_leave(connection):
                     self._begin_leaving(connection)
 
     def drain(self, connections: Collection[Connection], interval_s: float, now: float) -> Sweep:
@@ -93,7 +99,7 @@ class LongConnections:
         websockets = []
         for connection in surviving(connections):
             # Nothing new reaches a standby, so `leave_standbys` has found all of those.
-            if self._drain_steps and self._must_leave(connection, for_standby=False):
+            if self._drain_steps and _is_at_server(connection) and self._is_drained(connection):
                 self._begin_leaving(connection)
             elif _has_open_tunnel(connection) and connection.tunnel.is_websocket:
                 websockets.append(connection)
@@ -113,7 +119,7 @@ class LongConnections:
         elif _has_open_tunnel(connection):
             self.tunnels.begin_close(connection.tunnel, now)
 
-    def end_overdue(self, now: float) -> Sweep:
+    def end_unfinished(self, now: float) -> Sweep:
         """End those whose time is over, unless their reason to leave has gone meanwhile."""
         self.tunnels.close_late(now)
         finishing = self._finishing
@@ -121,7 +127,7 @@ class LongConnections:
             connection, _ = finishing.pop(exchange)
             if connection.phase in (BUSY, TUNNEL) and connection.handler.exchange is exchange:
                 with connection.contained():
-                    if self._must_leave(connection, for_standby=True):
+                    if self._must_leave(connection):
                         self._end_if_long(connection)
             yield
 
@@ -132,6 +138,16 @@ class LongConnections:
             connection.handler.end_stream(is_grpc_call=is_call)
         elif connection.phase == TUNNEL or connection.request.phase == WAITING:
             self._begin_leaving(connection)  # only its response tells what it is
+
+
+def _is_at_server(connection: Connection) -> bool:
+    """Whether it has a client's request or tunnel that a server is still working on."""
+    if connection.phase not in (BUSY, TUNNEL):
+        return False
+    request, exchange = connection.request, connection.handler.exchange
+    return request.phase in (WAITING, STREAMING) and not (
+        request.is_check or exchange.is_past_server
+    )
 
 
 def _has_open_tunnel(connection: Connection) -> bool:

@@ -574,7 +574,7 @@ class Proxy:
             runtime.sweeper.start(
                 self._long_connections.drain, self.connections, SWEEP_INTERVAL_S, now
             )
-        runtime.sweeper.start(self._long_connections.end_overdue, now)
+        runtime.sweeper.start(self._long_connections.end_unfinished, now)
         self._close_on_down()
         self._sweep_waits()
 
