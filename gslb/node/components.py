@@ -51,6 +51,7 @@ from gslb.control.health.service_monitor import ServiceMonitor
 from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.health.spillover_monitor import SpilloverMonitor
 from gslb.control.health.traffic_monitor import TrafficMonitor
+from gslb.control.health.tunnel_monitor import TunnelMonitor
 from gslb.control.overrides.api import OverrideApi
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.drain_cost_api import DrainCosts
@@ -229,6 +230,7 @@ class Components:
             self.servers,
             self.primaries,
             self.serving,
+            TunnelMonitor(context, plans, publisher),
             self._load_reports,
             self._name_servers,
             *self._probes,

@@ -133,7 +133,8 @@ def test_the_status_counts_the_websockets_of_a_region_that_is_down(new_cluster):
     cluster.wait(15)
 
     status = " ".join(cluster.output("status", exit_code=1).split())
-    assert "2 WebSockets still open there: a pool's `close_on_down` closes" in status
+    assert "2 WebSockets still open there: `gslb override force down`" in status
+    assert "`close_on_down`" in status
     assert websockets[0].exchange("hello") == "dublin-web-1: hello"
 
 

@@ -13,7 +13,6 @@ from dataclasses import replace
 from gslb.common.telemetry import total
 from gslb.control.cluster.members import Members
 from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
-from gslb.control.health.models import TUNNELS_LEFT
 from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.overrides.models import DRAINED, INTERNAL_CONNECTIONS, DrainReport, DrainStatus
 from gslb.control.overrides.node_wait import NodeEvidence
@@ -21,7 +20,7 @@ from gslb.control.plans.component import Plans
 from gslb.health.regions.address_view import REGION_ADDRESSES
 from gslb.health.regions.region_reports import VIEW
 from gslb.health.regions.targets import AddressState
-from gslb.model import ServerKey, State
+from gslb.model import State
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import UsedSessions
@@ -112,26 +111,11 @@ class DrainProgress(Component):
     def report(self) -> Mapping[str, object]:
         progress = self._progress(time.monotonic())
         if progress is None:
-            tunnels = self._tunnels_left()
-            return {TUNNELS_LEFT.name: tunnels} if tunnels else {}
+            return {}
         values: dict[str, object] = {DRAINED.name: _is_node_drained(progress)}
         if progress.internal_connections:
             values[INTERNAL_CONNECTIONS.name] = progress.internal_connections
         return values
-
-    def _tunnels_left(self) -> int:
-        """Count the tunnels if some may be at servers that are down. Only a drain would move them."""
-        balancer = self._plans.plan.balancer
-        if balancer is None or not (tunnels := self._counter_total("gslb_http_tunnels")):
-            return 0
-        states = self._publisher.status.servers
-        may_stay = any(
-            states.get(str(ServerKey(pool.name, server.id))) is State.DOWN
-            for pool in balancer.pools.values()
-            if not pool.close_on_down
-            for server in pool.servers
-        )
-        return tunnels if may_stay else 0
 
     def describe(self) -> DrainStatus:
         return DrainStatus(self._progress(time.monotonic()))

@@ -69,8 +69,8 @@ class RegionLosses:
 def _describe_tunnels(count: int) -> Iterator[str]:
     if count:
         yield (
-            f"{counted(count, 'WebSocket')} still open there: a pool's `close_on_down` closes "
-            "those at servers that are down"
+            f"{counted(count, 'WebSocket')} still open there: `gslb override force down` of the "
+            "region moves them, and a pool's `close_on_down` closes those at servers that are down"
         )
 
 
