@@ -146,7 +146,7 @@ def _is_at_server(connection: Connection) -> bool:
         return False
     request, exchange = connection.request, connection.handler.exchange
     return request.phase in (WAITING, STREAMING) and not (
-        request.is_check or exchange.is_past_server
+        exchange.pool is None or request.is_check or exchange.is_past_server
     )
 
 

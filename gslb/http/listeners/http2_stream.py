@@ -290,12 +290,10 @@ class RequestStream(StreamTransport):
 
         After a reset, a gRPC client would report that the call was cancelled, and not retry it.
         """
-        if (
-            self.stream
-            and self._is_grpc
-            and self._left == CHUNKED
-            and not self.get_write_buffer_size()
-        ):
+        is_flushed_call = self.stream and self._is_grpc and not self.get_write_buffer_size()
+        if is_flushed_call and self._closing and self._is_sent:
+            return  # a reset would overtake the status, which waits for the next flush
+        if is_flushed_call and self._left == CHUNKED:
             self._send_body(b"", grpc.BROKEN_OFF, end=True)
             self.connection.flush_soon()
             self._end_writing()

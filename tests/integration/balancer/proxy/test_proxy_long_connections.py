@@ -261,3 +261,24 @@ async def test_only_websockets_leave_before_a_restart(clients):
     clients.regions["eu"][0].drain(3000, handover=True)
     await clients.advance(60, {"websocket": "1012"})
     await clients.advance(FINISH_S, {"websocket": "1012"})
+
+
+@pytest.mark.parametrize("status", [led_by("us"), END_OF_DRAIN])
+async def test_a_stream_that_is_older_than_any_idle_timeout_still_gets_its_status(clients, status):
+    await clients.open_all("eu")
+    await clients.advance(600, {})
+    clients.region_sees("eu", **status)
+    await clients.advance(0, TUNNELS)
+    await clients.advance(FINISH_S, TUNNELS | STREAMS)
+
+
+async def test_a_call_that_is_moved_is_no_error_of_its_pool(clients):
+    await clients.open_all("eu")
+    eu, _ = clients.regions["eu"]
+    samples = []
+    take = eu.meter.take
+    eu.meter.take = lambda: samples.extend(take()) or ()
+    clients.region_sees("eu", **led_by("us"))
+    await clients.advance(FINISH_S, TUNNELS | STREAMS)
+    eu.meter.take()
+    assert sum(one.counts.failed for one in samples if one.group.pool == "grpc") == 0
