@@ -21,7 +21,6 @@ from gslb.balancer.proxy.phases import DISCONNECTED
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.servers.dead_peers import DeadPeerDetector
 from gslb.balancer.proxy.servers.pool import FAULTS_APART_S, ProxyPool
-from gslb.balancer.proxy.servers.protocols import UpstreamProtocol
 from gslb.balancer.proxy.servers.upstream import (
     PRIVATE,
     ConnectionWaiter,
@@ -351,13 +350,6 @@ class Connector:
         dial.tcp_connected()
         if connections.rule.between_sites:
             self.dead_peers.watch(transport)
-        elif (
-            alpn == HTTP2
-            and connections.protocol is UpstreamProtocol.HTTP2
-            and not unix_path(connections.host)
-        ):
-            # New streams would keep joining a shared connection whose path is lost.
-            self.dead_peers.watch_retransmissions(transport)
         if handshake is None:
             if header:
                 transport.write(header)

@@ -1,8 +1,7 @@
 """Ends the connections to a region that has lost its power, or its route from here.
 
 Nothing closes such a connection, so its request would wait for `timeouts.first_byte`. Health checks
-can't decide this: the region may be drained, or up for all other sites. The same goes for a
-shared HTTP/2 connection to a server, which may be up again while the connection's path is lost.
+can't decide this: the region may be drained, or up for all other sites.
 """
 
 from __future__ import annotations
@@ -34,17 +33,12 @@ class DeadPeerDetector:
         set_socket_option(transport, socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, SILENT_S // 2)
         set_socket_option(transport, socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
         set_socket_option(transport, socket.IPPROTO_TCP, socket.TCP_KEEPCNT, SILENT_S // 2)
-        self.watch_retransmissions(transport)
-
-    def watch_retransmissions(self, transport: asyncio.BaseTransport) -> None:
-        """Watch a new TCP connection only while data is in flight."""
         self._retransmitting[transport] = False
 
     def sweep(self, now: float) -> Sweep:
         """Limit the time of the connections that are repeating a packet.
 
-        A permanent TCP_USER_TIMEOUT would also end an upload that the server reads slowly (tcp(7)),
-        and a quiet connection after the loss of a single keepalive probe.
+        A permanent TCP_USER_TIMEOUT would also end an upload that the server reads slowly (tcp(7)).
         """
         if now < self._check_at:
             return

@@ -680,7 +680,9 @@ class Upstream(SocketReader, asyncio.Protocol):
         """
         if not self._has_keepalive and (sock := open_socket(self.transport)):
             self._has_keepalive = True
-            enable_keepalive(sock)
+            # With HTTP/2, TCP_USER_TIMEOUT ends the connection after 10 s of silence (tcp(7)). Several
+            # probes must fit into that time, or the loss of one would end all its streams.
+            enable_keepalive(sock, *((5, 1) if self.connections.http2 else ()))
 
     def stop_counting(self) -> None:
         """Stop counting this connection among its server's open ones. This method is idempotent."""

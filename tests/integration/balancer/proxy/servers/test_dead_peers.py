@@ -123,17 +123,17 @@ def test_silent_clients_learn_that_their_server_has_vanished():
     subprocess.run(command, cwd=Path(__file__).parents[5], check=True, timeout=60)
 
 
-# The server stays reachable for new connections. Nothing but the retransmissions can end the old one in time.
+# The server stays reachable for new connections. Nothing but the kernel can end the old one in time.
 SHARED_CONNECTION = r"""
 import asyncio, subprocess, uvloop
 from dataclasses import replace
 from gslb.balancer.proxy.proxy import Proxy
-from gslb.balancer.proxy.servers import dead_peers
+from gslb.balancer.proxy.servers.http2 import connection
 from tests.support.http.http2_server import serving
 from tests.support.measuring.counters import local_counters
 from tests.support.proxy.proxy_harness import Backend, plan_of, pool_of, talk
 
-dead_peers.SILENT_S = 1
+connection.UNACKNOWLEDGED_MS = 1000
 GET = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 ports = []
 
