@@ -59,7 +59,7 @@ class UnansweredRequests:
         completed = (
             one.path for one in sample.progress if one.progress is RequestProgress.COMPLETED
         )
-        answers |= Counter(completed) | Counter(sample.slow_answers)
+        answers |= Counter(completed)
         # One unanswered request must not let all answers of a busy URL hide the hang of the others.
         answered = sum(min(n, self._since_answer.pop(path, 0)) for path, n in answers.items())
         change = sum(min(vote.failed, PER_VOTE_MAX) for vote in suspects) - ANSWER_WEIGHT * answered
