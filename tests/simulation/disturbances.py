@@ -442,7 +442,9 @@ def terms_of(scenario: Disturbance) -> Terms:
     reasons_s = [spell.from_s for spell in spells[1:]]
     if scenario.for_s > scenario.harmless_s:
         reasons_s.append(scenario.fault_s + scenario.harmless_s)
-    unreachable = [_unreachable(spell) for spell in spells if not scenario.is_served]
+    # In the queue of `max_connections`, a write may reach no server in time although all work.
+    is_prompt = scenario.is_served and not scenario.max_connections
+    unreachable = [] if is_prompt else [_unreachable(spell) for spell in spells]
     if scenario.event:
         event_s = scenario.fault_s + scenario.event_s
         reasons_s.append(event_s)

@@ -70,7 +70,7 @@ def test_requests_wait_for_a_restart_behind_a_proxy_that_closes_connections(new_
     scenario, trace = played(new_cluster, "close:4")
     assert violations(scenario, trace) == []
     # The server may have read those that were on their way.
-    assert sum(request.has_failed for request in trace.requests) <= 3
+    assert [one for one in trace.requests if one.has_failed and one.at_s > scenario.fault_s] == []
 
 
 @pytest.mark.long
