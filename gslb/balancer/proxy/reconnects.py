@@ -13,12 +13,15 @@ from __future__ import annotations
 import math
 import random
 from collections.abc import Collection
+from typing import TYPE_CHECKING
 
 from gslb.balancer.proxy.connection import Connection
-from gslb.http.listeners.http2_connection import Http2Connection
 from gslb.http.request import host_name
 from gslb.http.sweeper import Sweep, surviving
 from gslb.model import RECONNECT_ROUND_S, World
+
+if TYPE_CHECKING:  # only a node that uses HTTP/2 loads nghttp2
+    from gslb.http.listeners.http2_connection import Http2Connection
 
 
 class Reconnects:
@@ -56,7 +59,7 @@ class Reconnects:
 
 def _end(connection: Connection | Http2Connection, connections: Collection[Connection]) -> bool:
     """Return False if this must be repeated, because the head of a response has been sent."""
-    if isinstance(connection, Http2Connection):
+    if not isinstance(connection, Connection):
         if not connection.is_closed:
             connection.go_away()
     elif connection in connections and connection.may_reconnect:

@@ -182,7 +182,7 @@ def random_count(chance, mean):
 
 def votes_of(counts):
     """All clients share one network, so that only the numbers of requests decide."""
-    requests, slow, failed = counts
+    requests, slow, failed, _ = counts
     return (Vote(0, requests, min(requests, slow + failed), slow, failed, b"/"),) * RECENT_VOTES
 
 
