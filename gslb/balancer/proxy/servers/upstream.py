@@ -712,8 +712,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         if self.transport.get_write_buffer_size():
             return
         connections = self.connections.parent or self.connections
-        lacks_ports = connections.ports_used > PORTS_MAX and not self.connections.http2
-        if lacks_ports and not unacknowledged_bytes(self.transport):
+        if connections.ports_used > PORTS_MAX and not unacknowledged_bytes(self.transport):
             self.reset()
         else:
             self.abort()

@@ -6,12 +6,14 @@ import asyncio
 import contextlib
 import os
 import resource
+import socket
 from dataclasses import replace
 
 import pytest
 
 from gslb.balancer.proxy.proxy import SWEEP_INTERVAL_S
 from gslb.common.distance import ROUND_TRIP_MAX_S
+from gslb.http.socket_reader import unacknowledged_bytes
 from gslb.model import Buffers, Connections, ServerTls, World
 from tests.support.clocks.async_wait import until
 from tests.support.http.http2_server import serving
@@ -232,6 +234,22 @@ async def test_a_connection_is_closed_early_with_a_reset_only_if_ports_could_run
     sweep_at(running.proxy, running.proxy.runtime.now + 2 * SWEEP_INTERVAL_S)
     with pytest.raises(ConnectionResetError) if is_reset else contextlib.nullcontext():
         await peer.wait_closed()
+
+
+async def test_closing_an_idle_stream_never_resets_its_connection(start, backend, monkeypatch):
+    monkeypatch.setattr("gslb.balancer.proxy.servers.upstream.PORTS_MAX", 0)
+    server = await backend(serving())
+    running = await start(plan_of(replace(pool_with([server]), http2=True)))
+    connections = running.proxy.pools["web"].connections["web-1"]
+    assert await status_of(running, GET) == 200
+    await until(lambda: connections.idle)
+    transport = connections.idle[0].transport
+    sock = transport.get_extra_info("socket")
+    await until(lambda: not unacknowledged_bytes(transport))
+
+    connections.close_idle()
+    assert not connections.idle
+    assert not sock.getsockopt(socket.SOL_SOCKET, socket.SO_LINGER)
 
 
 async def test_a_server_that_answers_early_gets_the_rest_of_the_body(start, backend):
