@@ -213,10 +213,15 @@ def _behaviour(scenario: Disturbance, fault: Fault) -> Behaviour:
         Fault.SLOW: {"page_s": scenario.page_s},
         Fault.STALL: {"stalls": True},
     }
-    now = replace(usual, share=scenario.share, search_s=math.inf, **changes[fault])
-    now = replace(now, page_errors=scenario.page_errors)
+    now = replace(
+        usual,
+        share=scenario.share,
+        search_s=math.inf,
+        page_errors=scenario.page_errors,
+        check_errors=scenario.check_errors,
+        **changes[fault],
+    )
     if scenario.check_s is not None:
-        now = replace(now, check_errors=scenario.check_errors)
         return replace(now, check_s=scenario.check_s, check_status=now.status)
     if scenario.check is Check.DEEP:
         return replace(now, check_s=now.page_s, check_status=now.status)

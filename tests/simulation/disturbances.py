@@ -145,9 +145,9 @@ class Disturbance:
         for_s: How long the fault lasts; `inf` means that it never ends.
         page_s: How long a page takes during SLOW or LATE_ERRORS.
         check_s: The same for the health check, if that isn't as long as for a page.
-        check_errors: The share of such checks that end with 503.
+        check_errors: The share of the checks that end with 503.
         file_s: How long a static file takes during a fault of the application.
-        share: That of the pages which wait during the fault. The others are quick.
+        share: That of the pages which the fault hits. The others are quick, and succeed.
         workers: Those of each server during the fault: see Behaviour.
         hit: How many of the servers the last fault hits, if not all.
         blip_s: How long before the fault a single check of each server fails.

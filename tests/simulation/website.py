@@ -27,7 +27,7 @@ class Behaviour:
     """How a Website responds at the moment. What takes for ever goes on at the next change.
 
     Attributes:
-        share: That of the pages which take `page_s`. The others are quick.
+        share: That of the pages which take `page_s`, and get `status`. The others are quick, and succeed.
         status: That of the pages.
         workers: Pages, files and checks wait in one queue for these, even if their clients have
             left. 0 means that there are always enough.
@@ -147,8 +147,9 @@ class Website(Server):
         elif request.path == STATIC_PATH:
             took_s, flows_s = now.file_s, DOWNLOAD_S * self.downloads
         else:
-            took_s = now.page_s if self._chance.random() < now.share else QUICK_S
-            status, flows_s = now.status, self.flows_s
+            is_hit = self._chance.random() < now.share
+            took_s, status = (now.page_s, now.status) if is_hit else (QUICK_S, 200)
+            flows_s = self.flows_s
             if now.page_errors and self._chance.random() < now.page_errors:
                 status = 500
             if self.streams and status == 200 and not request.has_head:
