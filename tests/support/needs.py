@@ -3,11 +3,13 @@
 `python -m tests.support.needs` prints the arguments for `.ci/apt`.
 """
 
+import ctypes
 import functools
 import os
 import resource
 import shutil
 import socket
+import struct
 import subprocess
 import sysconfig
 from pathlib import Path
@@ -90,6 +92,7 @@ PLUGINS = {  # of PACKAGES, those that have no command, and a path that shows th
     "python-headers": sysconfig.get_path("include") + "/Python.h",
 }
 MANY_OPEN_FILES = 16_384
+SO_ATTACH_FILTER = 26
 
 
 def _has_namespaces() -> bool:
@@ -127,11 +130,29 @@ def _has_ipv6() -> bool:
     return True
 
 
+def attach_filter(sock: socket.socket, program: bytes) -> None:
+    """Attach a program of classic BPF. A test that does so with a TCP socket needs "tcp-filters"."""
+    instructions = ctypes.create_string_buffer(program)
+    option = struct.pack("HP", len(program) // 8, ctypes.addressof(instructions))
+    sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, option)
+
+
+def _may_filter_tcp() -> bool:
+    """Since Linux commit 5d39580f68e6, a filter on a TCP socket needs CAP_NET_ADMIN."""
+    with socket.socket() as sock:
+        try:
+            attach_filter(sock, struct.pack("HBBI", 6, 0, 0, 0))  # drop everything
+        except PermissionError:
+            return False
+    return True
+
+
 MACHINE = {  # what no package provides: how it is detected, and its description
     "root": (lambda: os.geteuid() == 0, "root"),
     "namespaces": (_has_namespaces, "root with the right to make namespaces"),
     "containers": (_has_containers, "root with namespaces, overlayfs and a writable cgroup2"),
     "ipv6": (_has_ipv6, "IPv6 on loopback"),
+    "tcp-filters": (_may_filter_tcp, "the right to filter TCP sockets (CAP_NET_ADMIN)"),
     "many-open-files": (
         lambda: resource.getrlimit(resource.RLIMIT_NOFILE)[1] >= MANY_OPEN_FILES,
         f"`ulimit -Hn` of {MANY_OPEN_FILES}",

@@ -5,7 +5,6 @@ Each test holds a write back in one way, lets its client close, and then frees t
 
 import asyncio
 import contextlib
-import ctypes
 import math
 import socket
 import ssl
@@ -27,6 +26,7 @@ from tests.integration.balancer.proxy.frontdoor_cluster import WWW
 from tests.support.clocks.async_wait import until
 from tests.support.http.http2_client import Http2Client
 from tests.support.http.http2_server import serving
+from tests.support.needs import attach_filter
 from tests.support.proxy.proxy_harness import (
     OK,
     answer_ok,
@@ -365,7 +365,7 @@ async def test_an_http2_write_that_is_reset_at_once_is_not_sent(http2, backend, 
 
 # A kept connection to a host that has fallen silent
 
-SO_ATTACH_FILTER, SO_DETACH_FILTER = 26, 27
+SO_DETACH_FILTER = 27
 # Classic BPF: load the segment's length, and drop it if that exceeds the longest header of TCP.
 DROP_DATA = struct.pack(
     "HBBI" * 4, *(0x80, 0, 0, 0), *(0x25, 0, 1, 60), *(6, 0, 0, 0), *(6, 0, 0, 60)
@@ -380,9 +380,7 @@ class SilentHost:
         self.server, self.running, self.calls = server, running, calls
         [writer] = server.writers
         self._sock = writer.get_extra_info("socket")
-        program = ctypes.create_string_buffer(DROP_DATA)
-        option = struct.pack("HP", 4, ctypes.addressof(program))
-        self._sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, option)
+        attach_filter(self._sock, DROP_DATA)
 
     async def has_missed_write(self):
         """Wait until both the kernel and the loop have seen a client's patience run out."""
@@ -436,6 +434,7 @@ KINDS = ["plain", "slots", "tls", "http2", "http2 tls", "region"]
     ("kind", "how"),
     [(kind, "fin") for kind in KINDS] + [("plain", "reset"), ("plain", "tls close_notify")],
 )
+@pytest.mark.needs("tcp-filters")
 async def test_a_silent_host_gets_no_write_whose_client_has_given_up(
     kind, how, silent_host, connect
 ):
@@ -449,6 +448,7 @@ async def test_a_silent_host_gets_no_write_whose_client_has_given_up(
     assert await host.orders_after_return() == 0
 
 
+@pytest.mark.needs("tcp-filters")
 async def test_a_silent_host_gets_no_write_that_has_timed_out(silent_host, connect):
     host = await silent_host("plain")
     client = await connect(host.running.proxy, "fin")
@@ -463,6 +463,7 @@ async def test_a_silent_host_gets_no_write_that_has_timed_out(silent_host, conne
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["plain", "tls", "http2"])
+@pytest.mark.needs("tcp-filters")
 async def test_a_silent_host_still_gets_the_write_of_a_client_that_does_not_wait(
     kind, silent_host, connect
 ):
@@ -473,6 +474,7 @@ async def test_a_silent_host_still_gets_the_write_of_a_client_that_does_not_wait
     assert await host.orders_after_return() == 1
 
 
+@pytest.mark.needs("tcp-filters")
 async def test_a_client_that_gives_up_ends_no_other_stream(silent_host, connect):
     host = await silent_host("http2")
     other = asyncio.create_task(talk(host.running.port, GET))
