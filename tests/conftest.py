@@ -38,7 +38,7 @@ pytest.register_assert_rewrite(
     "tests.integration.balancer.proxy.sticky_sessions",
 )
 
-LONGEST = ("tests/e2e/faults/", "tests/e2e/size/")
+LONGEST = ("tests/e2e/faults/", "tests/e2e/size/", "tests/simulated/rules/test_situations.py")
 worker_pids: list[int] = []
 
 
