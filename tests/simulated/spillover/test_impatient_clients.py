@@ -36,7 +36,8 @@ def start_site(new_cluster, behaviour: Behaviour, *crowds: Crowd, routes=()) -> 
 
 def test_the_status_shows_that_most_requests_are_unanswered(new_cluster):
     typing = replace(USERS, requests_per_s=12, patience_s=0.2)
-    cluster = start_site(new_cluster, Behaviour(page_s=0.4), USERS, typing)
+    # A response within a second of the cancellation would still count as one.
+    cluster = start_site(new_cluster, Behaviour(page_s=1.6), USERS, typing)
     cluster.wait(40)
     impact = cluster.status().impact
     assert "% of the requests end without a response" in impact.text
