@@ -158,6 +158,12 @@ class ClientSide(HttpConnection):
             self._is_forwarder = True
             self.runtime.clients.add_forwarder(self.address)
 
+    @property
+    def is_harmed_by_goaway(self) -> bool:
+        """Whether it is HTTP/2 from a client that may fail its requests at a GOAWAY."""
+        connection = self.transport.get_extra_info("http2")
+        return not (connection is None or connection.carries_grpc or self._is_forwarder)
+
     def client_named(self, address: bytes) -> None:
         """Note the client of the current request, as a head with special fields gives it."""
         self.forwarded_for = address

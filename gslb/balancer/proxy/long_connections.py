@@ -117,7 +117,13 @@ class LongConnections:
         if connection.phase == BUSY:
             self._finishing.setdefault(connection.handler.exchange, (connection, now + FINISH_S))
         elif _has_open_tunnel(connection):
+            self._end_goaway_delay(connection)
             self.tunnels.begin_close(connection.tunnel, now)
+
+    def _end_goaway_delay(self, connection: Connection) -> None:
+        """A browser would open the stream again on the same HTTP/2 connection, and stay for good."""
+        if self._failover.draining:
+            connection.socket.go_away()
 
     def end_unfinished(self, now: float) -> Sweep:
         """End those whose time is over, unless their reason to leave has gone meanwhile."""
@@ -135,6 +141,7 @@ class LongConnections:
         exchange = connection.handler.exchange
         is_call = grpc.is_type(exchange.header(b"content-type") or b"")
         if connection.phase == BUSY and (is_call or _is_subscription(exchange)):
+            self._end_goaway_delay(connection)
             connection.handler.end_stream(is_grpc_call=is_call)
         elif connection.phase == TUNNEL or connection.request.phase == WAITING:
             self._begin_leaving(connection)  # only its response tells what it is

@@ -767,12 +767,12 @@ class Proxy:
 
         If only the region drains, connections with a login stay: it would be lost, or never succeed
         (see PrivateConnections). So do those that may have a sticky session, about which their next
-        request decides.
+        request decides. Most HTTP/2 connections stay for a minute: see regions/goaway_delay.py.
         """
         runtime = self.runtime
         request = connection.request
         if not (runtime.draining or self._world.status.is_withdrawn):
-            if request.private is not None:
+            if request.private is not None or self.failover.delays_goaway(connection):
                 return
 
             # A connection without a method hasn't sent a request yet, so it may have a session.

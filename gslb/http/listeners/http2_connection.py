@@ -7,6 +7,7 @@ while the connection is open, and its deadlines and limits are those of the conn
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Callable
 from functools import partial
@@ -49,6 +50,7 @@ class Http2Connection(Multiplexer):
         self._host = b""  # the last host that was served
         self._is_adding = False
         self._is_leaving = False
+        self._opened_at = math.inf  # the first protocol has it, by the clock of its server
         self._counted_in: tuple[ClientConnections, Address] | None = None  # where its streams count
         self.waits_since: float | None = None  # when it was closed; see `close`
 
@@ -63,6 +65,7 @@ class Http2Connection(Multiplexer):
         stream = RequestStream(self, protocol)
         if isinstance(protocol, HttpConnection):
             self._counted_in = protocol.runtime.clients, protocol.address
+            protocol.opened_at = self._opened_at = min(self._opened_at, protocol.opened_at)
         self._is_adding = False
         return None if stream.is_closing() else stream
 

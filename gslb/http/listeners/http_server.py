@@ -171,6 +171,7 @@ class HttpConnection(asyncio.Protocol, ABC):
         "address",
         "deadline",
         "h2c",
+        "opened_at",
         "phase",
         "runtime",
         "socket",
@@ -190,6 +191,7 @@ class HttpConnection(asyncio.Protocol, ABC):
         self.phase = IDLE
         # If this is set, it creates the protocol for a client that speaks HTTP/2 without TLS.
         self.h2c: Callable[[], asyncio.Protocol] | None = None
+        self.opened_at = runtime.now  # for an HTTP/2 stream, that of its connection
         self.write_paused = False
 
         # The buffer holds an incomplete head, or the data that followed the current request. Its

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from http import HTTPStatus
 
 from gslb.balancer.primary_wait import FAILOVER_LAG_S
+from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.exchange import (
     CompiledRoute,
     Forward,
@@ -34,6 +35,7 @@ from gslb.balancer.proxy.regions.destinations import (
     forwardable_site,
 )
 from gslb.balancer.proxy.regions.facts import KnownRegions, RequestFacts, best_region
+from gslb.balancer.proxy.regions.goaway_delay import GoawayDelay
 from gslb.balancer.proxy.regions.hop import HopSigner
 from gslb.balancer.proxy.regions.sites import SiteFinder
 from gslb.balancer.proxy.runtime import Runtime
@@ -108,6 +110,7 @@ class RegionFailover:
         self.is_held = False
         self.moved_services = frozenset[str]()
         self.is_standby = False
+        self._goaway_delay = GoawayDelay()
 
     # Worlds
 
@@ -139,6 +142,7 @@ class RegionFailover:
         self.is_held = local_service.is_held(self.regions)
         self.moved_services = local_service.moved_services(self.regions)
         self.is_standby = any(self.regions.here in names for names in status.standbys.values())
+        self._goaway_delay.follow(self.regions, self.moved_services, self._runtime.clock())
 
         # Keep retries from regions that are down or drain. The pool for sessions is exempt, because
         # a draining region still serves its sessions.
@@ -179,6 +183,14 @@ class RegionFailover:
     def has_reachable_other(self) -> bool:
         """Like `has_other`, without the regions whose last connection has failed or was slow."""
         return any(pool.has_trusted(()) for pool in self._failover_pools)
+
+    def delays_goaway(self, connection: ClientSide) -> bool:
+        """Whether a drain or a hold leaves a connection open for now. See goaway_delay.py."""
+        if self.regions.rule.mode != "proxy":
+            return False
+        if not self._goaway_delay.applies_to(connection, self._runtime.clock()):
+            return False
+        return self.has_reachable_other or not self.has_other  # without one, it is served here
 
     # Questions about a request
 
@@ -267,13 +279,16 @@ class RegionFailover:
         self, exchange: HttpExchange, purpose: Failover, *, keeps_session: bool = False
     ) -> Forward | RegionRedirect | None:
         """Like `decide`. In a drain or a hold, it also makes the client reconnect elsewhere."""
+        stays = exchange.route.config.stays_in_region
+        verdict = None if stays else self.decide(exchange, purpose, keeps_session=keeps_session)
+
         # A connection with a login stays open, because the login would be lost.
         is_left = self.draining or isinstance(purpose, ForFailback)
         if is_left and exchange.request.private is None:
-            _close_after_response(exchange)
-        if exchange.route.config.stays_in_region:
-            return None
-        return self.decide(exchange, purpose, keeps_session=keeps_session)
+            is_served = verdict is not None or isinstance(purpose, ForDrain)
+            if not (is_served and self.delays_goaway(exchange.connection)):
+                _close_after_response(exchange)
+        return verdict
 
     def decide(
         self, exchange: HttpExchange, purpose: Failover, *, keeps_session: bool = False
