@@ -6,7 +6,9 @@ when its session has to leave a drain, which after `force down` is at once.
 
 - A WebSocket is asked to reconnect, and any other tunnel is closed (tunnel.py).
 - A gRPC call or an event stream gets FINISH_S, and is then cut off. Nothing in a call says whether
-  it is a stream, so this time is what lets ordinary calls finish.
+  it is a stream. But one that has sent its whole request, and has no response yet, is most likely a
+  slow unary call, whose retry would write twice. Its time begins with the response, or after
+  RESPONSE_WAIT_S.
 - All other requests finish. So does an event stream that answers a POST, such as a generated text:
   its client can't resume it, and would have to repeat a write.
 
@@ -24,7 +26,7 @@ below it are forgotten.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from itertools import takewhile
+from dataclasses import dataclass
 
 from gslb.balancer.proxy.connection import Connection
 from gslb.balancer.proxy.exchange import HttpExchange
@@ -37,6 +39,16 @@ from gslb.http.listeners.http_server import BUSY, TUNNEL
 from gslb.http.sweeper import Sweep, surviving
 
 FINISH_S = 10.0
+RESPONSE_WAIT_S = 300.0  # the default of `timeouts.first_byte`
+
+
+@dataclass(slots=True)
+class _Leaving:
+    """A request that has had to leave since `since`. Its FINISH_S count from `finishes_from`."""
+
+    connection: Connection
+    since: float
+    finishes_from: float
 
 
 class LongConnections:
@@ -49,8 +61,7 @@ class LongConnections:
         self.tunnels = TunnelDrain()
         # For each session share of the current drain, the number of the last request before it.
         self._drain_steps: dict[float, int] = {}
-        # The requests that have to leave, with the end of their time to finish, earliest first.
-        self._finishing: dict[HttpExchange, tuple[Connection, float]] = {}
+        self._leaving: dict[HttpExchange, _Leaving] = {}
 
     def follow_drain(self) -> None:
         """Note the session share of a new Status. It rises if a drain is extended or cancelled."""
@@ -115,7 +126,7 @@ class LongConnections:
     def _begin_leaving(self, connection: Connection) -> None:
         now = self._runtime.clock()
         if connection.phase == BUSY:
-            self._finishing.setdefault(connection.handler.exchange, (connection, now + FINISH_S))
+            self._leaving.setdefault(connection.handler.exchange, _Leaving(connection, now, now))
         elif _has_open_tunnel(connection):
             self._end_goaway_delay(connection)
             self.tunnels.begin_close(connection.tunnel, now)
@@ -128,10 +139,16 @@ class LongConnections:
     def end_unfinished(self, now: float) -> Sweep:
         """End those whose time is over, unless their reason to leave has gone meanwhile."""
         self.tunnels.close_late(now)
-        finishing = self._finishing
-        for exchange in list(takewhile(lambda each: finishing[each][1] <= now, finishing)):
-            connection, _ = finishing.pop(exchange)
-            if connection.phase in (BUSY, TUNNEL) and connection.handler.exchange is exchange:
+        for exchange in surviving(self._leaving):
+            leaving = self._leaving[exchange]
+            connection = leaving.connection
+            is_open = connection.phase in (BUSY, TUNNEL) and connection.handler.exchange is exchange
+            if is_open and _awaits_response_to_call(connection):
+                leaving.finishes_from = min(now, leaving.since + RESPONSE_WAIT_S)
+            if not is_open:
+                del self._leaving[exchange]
+            elif now >= leaving.finishes_from + FINISH_S:
+                del self._leaving[exchange]
                 with connection.contained():
                     if self._must_leave(connection):
                         self._end_if_long(connection)
@@ -139,7 +156,7 @@ class LongConnections:
 
     def _end_if_long(self, connection: Connection) -> None:
         exchange = connection.handler.exchange
-        is_call = grpc.is_type(exchange.header(b"content-type") or b"")
+        is_call = _is_call(exchange)
         if connection.phase == BUSY and (is_call or _is_subscription(exchange)):
             self._end_goaway_delay(connection)
             connection.handler.end_stream(is_grpc_call=is_call)
@@ -155,6 +172,16 @@ def _is_at_server(connection: Connection) -> bool:
     return request.phase in (WAITING, STREAMING) and not (
         exchange.pool is None or request.is_check or exchange.is_past_server
     )
+
+
+def _is_call(exchange: HttpExchange) -> bool:
+    return grpc.is_type(exchange.header(b"content-type") or b"")
+
+
+def _awaits_response_to_call(connection: Connection) -> bool:
+    request = connection.request
+    is_waiting = request.phase == WAITING and not request.body_left
+    return is_waiting and _is_call(connection.handler.exchange)
 
 
 def _has_open_tunnel(connection: Connection) -> bool:

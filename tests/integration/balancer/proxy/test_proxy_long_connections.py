@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.balancer.proxy.long_connections import FINISH_S
+from gslb.balancer.proxy.long_connections import FINISH_S, RESPONSE_WAIT_S
 from gslb.health.services.leadership import find_leader
 from gslb.http.websocket import CLOSE
 from gslb.model import RegionStatus, RequestLogRule, State
@@ -36,11 +36,12 @@ HTTP_KINDS = {
     "download": (("GET",), CHUNKED % b"application/zip"),
     "long-poll": (("GET",), b""),
 }
-GRPC_KINDS = ("server-stream", "two-way-stream", "call-without-head")
+GRPC_KINDS = ("server-stream", "two-way-stream", "two-way-without-head", "unary")
 
 TUNNELS = {"websocket": "1012", "tunnel": "closed"}
 STREAMS = {"events": "closed", "events-without-head": "closed"}
-STREAMS |= dict.fromkeys(GRPC_KINDS, "UNAVAILABLE")
+STREAMS |= {kind: "UNAVAILABLE" for kind in GRPC_KINDS if kind != "unary"}
+UNARY = {"unary": "UNAVAILABLE"}
 
 
 def led_by(region):
@@ -100,7 +101,7 @@ class Clients(GrpcCluster):
 
     async def _serve_call(self, call):
         kind = call.fields[":path"].rpartition("/")[2]
-        if kind != "call-without-head":
+        if kind.endswith("-stream"):
             call.head(fields=[("content-type", "application/grpc")])
         self._received(kind, call)
 
@@ -122,7 +123,7 @@ class Clients(GrpcCluster):
         for kind in GRPC_KINDS:
             stream = client.h2.get_next_available_stream_id()
             client.h2.send_headers(stream, [*(dict(CALL) | {":path": f"/a.B/{kind}"}).items()])
-            client.h2.send_data(stream, bytes(5), end_stream=kind != "two-way-stream")
+            client.h2.send_data(stream, bytes(5), end_stream=not kind.startswith("two-way"))
             client.flush()
             self.stops.append(asyncio.create_task(self._await_status(kind, client, stream)).cancel)
 
@@ -188,7 +189,8 @@ async def test_each_kind_of_connection_leaves_or_stays(clients, event, at):
     await clients.advance(0, at_once)
     await clients.advance(FINISH_S - 1, at_once)
     await clients.advance(1, in_the_end)
-    await clients.advance(3 * FINISH_S, in_the_end)
+    await clients.advance(RESPONSE_WAIT_S - 1, in_the_end)
+    await clients.advance(1, in_the_end | UNARY if must_leave else {})
 
 
 @pytest.mark.parametrize("clients", [LEADER_SERVICE], indirect=True)
@@ -223,6 +225,28 @@ async def test_a_call_can_finish_in_its_time(clients):
     await clients.advance(FINISH_S - 1, TUNNELS)
     await clients.writers["server-stream"].send(b"", trailers=[("grpc-status", "0")])
     await clients.advance(0, TUNNELS | {"server-stream": "0"})
+
+
+@pytest.mark.parametrize("status", [led_by("us"), END_OF_DRAIN])
+async def test_a_slow_unary_call_finishes(clients, status):
+    await clients.open_all("eu")
+    clients.region_sees("eu", **status)
+    await clients.advance(0, TUNNELS)
+    await clients.advance(RESPONSE_WAIT_S - 1, TUNNELS | STREAMS)
+    clients.writers["unary"].head(fields=[("content-type", "application/grpc")])
+    await clients.advance(0, TUNNELS | STREAMS)
+    await clients.advance(FINISH_S - 1, TUNNELS | STREAMS)
+    await clients.writers["unary"].send(bytes(5), trailers=[("grpc-status", "0")])
+    await clients.advance(0, TUNNELS | STREAMS | {"unary": "0"})
+
+
+async def test_a_stream_whose_response_begins_late_leaves_then(clients):
+    await clients.open_all("eu")
+    clients.region_sees("eu", **led_by("us"))
+    await clients.advance(60, TUNNELS | STREAMS)
+    clients.writers["unary"].head(fields=[("content-type", "application/grpc")])
+    await clients.advance(0, TUNNELS | STREAMS)
+    await clients.advance(FINISH_S, TUNNELS | STREAMS | UNARY)
 
 
 @pytest.mark.parametrize("status", [led_by("us"), END_OF_DRAIN])
