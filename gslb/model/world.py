@@ -271,8 +271,9 @@ class Status:
         pool_spillover: The pools of this node that have failed or slow requests, or spill over.
         full_regions: For the pools of this node, the other regions that have no room for spillover.
         paused: The services whose new requests wait at this region node, because of `gslb pause`.
-        reconnects: The services whose clients should ask DNS again. While there are any, so should
-            those of Hosts that name no service. See control/overrides/client_return.py.
+        reconnects: The services whose clients should ask DNS again, if they have connected since
+            this monotonic time. So should those of Hosts that name no service, from the earliest
+            of these times. See control/overrides/client_return.py.
         drill: The step of a live drill of any region; always None at an edge.
         passed_drills: The regions whose last override was that of a drill which has passed.
 
@@ -318,7 +319,7 @@ class Status:
     pool_spillover: Mapping[ServicePool, PoolSpillover] = field(default_factory=dict)
     full_regions: Mapping[ServicePool, frozenset[str]] = field(default_factory=dict)
     paused: Mapping[str, Pause] = field(default_factory=dict)
-    reconnects: frozenset[str] = frozenset()
+    reconnects: Mapping[str, float] = field(default_factory=dict)
     drill: DrillStep | None = None
     passed_drills: frozenset[str] = frozenset()
 

@@ -1,9 +1,10 @@
 """Ends the connections of clients one after another, so that they ask DNS again.
 
-Control says for which services (`Status.reconnects`). No connection is closed here: its client gets
-GOAWAY, or `Connection: close` with its next response. Java and httpx fail all requests that are in
-progress or on their way when GOAWAY arrives, and no moment is safe from that. So only gRPC channels get it,
-which expect it, and would otherwise stay for good. After a drill, all clients must return.
+Control says for which services, and for the connections since when (`Status.reconnects`). No connection
+is closed here: its client gets GOAWAY, or `Connection: close` with its next response. Java and httpx
+fail all requests that are in progress or on their way when GOAWAY arrives, and no moment is safe from
+that. So only gRPC channels get it, which expect it, and would otherwise stay for good. After a drill,
+all clients must return.
 
 A Host that names no service may lead here by a CNAME to any of them, so its connections are ended
 while those of any service are. A region name (`Service.home`) counts as such a Host: it leads here
@@ -41,11 +42,12 @@ class Reconnects:
             self._drilled_at = now
         ttls_s = (plan.services[name].ttl_max_s for name in services if name in plan.services)
         follows_drill = now - self._drilled_at < max(ttls_s, default=0) + 2 * RECONNECT_ROUND_S
-        names = {*services, None} if services else set()
+        since: dict[str | None, float] = {None: min(services.values())} if services else {}
+        since.update(services.items())
         running = {
-            name: at for name, at in self._round_ends_at.items() if name in names and at > now
+            name: at for name, at in self._round_ends_at.items() if name in since and at > now
         }
-        begun, ends_at = names - running.keys(), now + RECONNECT_ROUND_S
+        begun, ends_at = since.keys() - running.keys(), now + RECONNECT_ROUND_S
         self._round_ends_at = running | dict.fromkeys(begun, ends_at)
 
         def is_done(each: Connection | Http2Connection) -> bool:
@@ -57,14 +59,14 @@ class Reconnects:
 
         for each in surviving(self._due):
             due_at, name = self._due[each]
-            if name not in names or (due_at <= now and is_done(each)):
+            if name not in since or (due_at <= now and is_done(each)):
                 del self._due[each]
             yield
 
         for connection in surviving(connections if begun else ()):
             service = plan.services.get(plan.service_of(host_name(connection.request.host)))
             name = service.name if service and not service.home else None
-            if name in begun and connection.may_reconnect:
+            if name in begun and connection.opened_at >= since[name] and connection.may_reconnect:
                 whole = connection.transport.get_extra_info("http2") or connection
                 due_at = random.uniform(now, ends_at)  # noqa: S311 - it is no secret
                 self._due.setdefault(whole, (due_at, name))

@@ -18,10 +18,14 @@ class Clients:
         self._city = city
         self._connections = [self._connect() for _ in range(count)]
         self.reconnects = 0
+        self.reconnected = set()
 
     def _connect(self):
         [region] = self._cluster.resolve(city=self._city)
         return region, Connection(self._cluster, region)
+
+    def reconnect(self, index):
+        self._connections[index] = self._connect()
 
     def regions_after(self, duration_s):
         """Send a request on each connection every 2 s. All must succeed."""
@@ -32,8 +36,9 @@ class Clients:
                 response = connection.read_until(b"-web-1")
                 assert response.startswith(b"HTTP/1.1 200")
                 if b"Connection: close" in response:
-                    self._connections[index] = self._connect()
+                    self.reconnect(index)
                     self.reconnects += 1
+                    self.reconnected.add(index)
         return {region for region, _ in self._connections}
 
 
@@ -96,13 +101,17 @@ def test_clients_leave_a_standby_at_once_after_a_manual_failback(new_cluster):
 
 
 @pytest.mark.long
-def test_a_regions_own_clients_reconnect_at_most_twice(new_cluster):
+def test_a_regions_own_clients_reconnect_only_if_they_came_during_the_drain(new_cluster):
     cluster = started(new_cluster, steering=["nearest"])
-    clients = Clients(cluster, count=5, city="new-york")
+    clients = Clients(cluster, count=10, city="new-york")
+    clients.regions_after(4)
     drain(cluster)
+    for index in range(5):
+        clients.reconnect(index)
     cluster.output("undrain", "dublin")
     assert clients.regions_after(200) == {"virginia"}
-    assert 5 <= clients.reconnects <= 10
+    assert clients.reconnected == set(range(5))
+    assert clients.reconnects <= 10
 
 
 @pytest.mark.long

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import math
 
 import pytest
 
@@ -26,8 +27,8 @@ def _short_rounds(monkeypatch):
     monkeypatch.setattr(reconnects, "RECONNECT_ROUND_S", 1.0)
 
 
-async def end_connections(running, service=WWW):
-    running.proxy.swap(World(running.plan, Status(reconnects=frozenset({service}))))
+async def end_connections(running, service=WWW, since=-math.inf):
+    running.proxy.swap(World(running.plan, Status(reconnects={service: since})))
     await asyncio.sleep(ROUNDS_S)
 
 
@@ -54,6 +55,44 @@ async def test_the_connections_of_the_service_and_of_unknown_hosts_end(start, ba
         assert [await first(), await second(other)] == [False, False]
         await end_connections(running, service)
         assert [await first(), await second(other)] == [service == WWW, True]
+
+
+@pytest.mark.parametrize("host", [b"www.example.com", b"wiki.example.org"])
+async def test_a_connection_that_is_older_than_the_loss_stays(start, backend, host):
+    running = await start(region_plan("eu-west", [await backend()], {"us-east": 1}))
+    request = KEPT.replace(b"www.example.com", host)
+    async with connected(running) as own:
+        await own(request)
+        lost_at = await a_moment_later(running)
+        async with connected(running) as guest:
+            await guest(request)
+            await end_connections(running, since=lost_at)
+            assert [await own(request), await guest(request)] == [False, True]
+
+
+async def a_moment_later(running):
+    before = running.proxy.runtime.now
+    await until(lambda: running.proxy.runtime.now > before)
+    return running.proxy.runtime.now
+
+
+async def test_a_new_call_on_an_old_channel_brings_no_goaway(http2, backend):
+    may_finish = asyncio.Event()
+    running = await http2(await backend(streaming(may_finish)))
+    async with Http2Client(running.port) as client:
+
+        async def call():
+            headers = [("content-type", "application/grpc")]
+            stream = client.request(method="POST", headers=headers, end=False)
+            await client.send(stream, b"call")
+            await until(lambda: client.replies[stream].body)
+
+        await call()
+        lost_at = await a_moment_later(running)
+        await call()
+        await end_connections(running, since=lost_at)
+        assert not client.goaway
+        may_finish.set()
 
 
 async def test_a_connection_with_a_login_stays(start, backend):
@@ -85,7 +124,7 @@ async def test_a_connection_from_an_edge_stays(tmp_path, backend):
         assert await cluster.who() == "eu"
         proxy, _ = cluster.regions["eu"]
         [connection] = proxy.connections
-        cluster.region_sees("eu", reconnects=frozenset({WWW}))
+        cluster.region_sees("eu", reconnects={WWW: -math.inf})
         await asyncio.sleep(ROUNDS_S)
         assert connection in proxy.connections
         assert not connection.writer.closing
@@ -129,7 +168,7 @@ async def test_an_http2_client_without_grpc_gets_goaway_only_after_a_drill(
         await asyncio.sleep(ROUNDS_S)
     async with Http2Client(running.port) as client:
         await client.reply(client.request())
-        running.proxy.swap(World(running.plan, Status(reconnects=frozenset({WWW}))))
+        running.proxy.swap(World(running.plan, Status(reconnects={WWW: -math.inf})))
         await asyncio.sleep(2 * ROUNDS_S)
         assert bool(client.goaway) == follows_drill
 

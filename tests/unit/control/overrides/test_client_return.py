@@ -1,10 +1,11 @@
 """When a region ends its clients' connections, because another one gets its clients back."""
 
+import math
 from dataclasses import replace
 
 import pytest
 
-from gslb.control.overrides.client_return import DURATION_S, ClientReturn
+from gslb.control.overrides.client_return import DURATION_S, LAG_S, ClientReturn
 from gslb.model import (
     Factor,
     Location,
@@ -32,16 +33,28 @@ FAILING = replace(UP, traffic_weight=TrafficWeight(dns_passive_health=0.5))
 HALF = replace(UP, traffic_weight=TrafficWeight(weight=Factor(0.5)))
 
 
-def seconds_of_ending(*states, of="eu", service=WWW, step_s=5, **status):
-    """Show us one state of a region in each step. Return when us ends connections of the service."""
+def play(*states, of="eu", service=WWW, step_s=5, **status):
+    """Show us one state of a region in each step.
+
+    Return the seconds in which us ends connections, each with the earliest time at which those began.
+    """
     plan = Plan("test", 1, {one.name: one for one in service.regions}, {"www": service}, {})
-    decision, seconds = ClientReturn("us"), []
-    for now in range(400):
+    decision, seconds = ClientReturn("us"), {}
+    for now in range(len(states) * step_s + 400):
         step = min(now // step_s, len(states) - 1)
         seen = Status(step, {"eu": UP, "ap": UP, of: states[step]}, **status)
-        if "www" in decision.evaluate(plan, seen, now):
-            seconds.append(now)
+        if reconnects := decision.evaluate(plan, seen, now):
+            seconds[now] = reconnects["www"]
     return seconds
+
+
+def seconds_of_ending(*states, **options):
+    return list(play(*states, **options))
+
+
+def lost_at(*states, **options):
+    """Return, for each return in turn, the last second in which the region had those clients."""
+    return [since + LAG_S for since in dict.fromkeys(play(*states, **options).values())]
 
 
 def two_minutes_from(start_s):
@@ -98,3 +111,30 @@ def test_a_region_returns_only_if_it_has_clients_of_its_own():
 )
 def test_other_services_keep_their_connections(change):
     assert seconds_of_ending(DOWN, UP, service=replace(WWW, **change)) == []
+
+
+@pytest.mark.parametrize("lost", [DOWN, DRAINED, HALF, FAILING])
+def test_only_connections_since_the_region_lost_its_clients_are_ended(lost):
+    assert lost_at(UP, UP, lost, lost, UP, service=WITH_SLOW_START) == [9]
+
+
+def test_each_loss_has_its_own_time():
+    assert lost_at(UP, DRAINED, UP, DRAINED, UP, step_s=200) == [199, 599]
+
+
+def test_a_return_that_was_cut_short_is_made_up_for():
+    assert lost_at(UP, DOWN, UP, DOWN, UP, step_s=20) == [19]
+
+
+def test_a_weight_that_returns_in_steps_gets_the_clients_of_each_step():
+    assert lost_at(UP, HALF, DRAINED, HALF, UP, step_s=200) == [399, 199]
+
+
+def test_the_clients_may_have_been_lost_in_a_time_without_news():
+    assert lost_at(UP, UNKNOWN, UNKNOWN, DOWN, UP) == [4]
+    assert lost_at(UP, UNKNOWN, UP, DOWN, UP) == [14]
+
+
+@pytest.mark.parametrize("first", [DOWN, HALF])
+def test_all_connections_are_ended_if_the_loss_was_before_the_start(first):
+    assert lost_at(first, UP) == [-math.inf]
