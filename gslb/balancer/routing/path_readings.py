@@ -41,6 +41,7 @@ _find_parent = re.compile(r"[/\\]\.\.(?:[/\\;?# ]|\Z)").search
 # A server may cut a segment off at `;`, `?` or `#`, but never makes it begin there.
 _WORD = re.compile(r"[;?#%]?[-\w*.~]+")
 _PARAMETERS = re.compile(";[^/]*")
+_SLASHES = re.compile("//+")
 # Style sheets, images and fonts. Scripts aren't among them: Rails answers `/admin.js` with the page.
 STATIC_SUFFIXES = frozenset(
     {
@@ -121,13 +122,15 @@ def words(path: str) -> str:
 
 
 def common_readings(path: str) -> list[str]:
-    r"""Return the normal forms in which widespread servers read a valid path.
+    r"""Return the forms in which widespread servers read a valid path.
 
     Java servlets drop what follows `;` in each segment, before they decode it, or after a proxy has
-    done so. IIS reads `\` as `/`.
+    done so. IIS reads `\` as `/`. Rails only merges slashes before it looks for a route, so it
+    takes `/login.json%2fx` for `/login` in the format `json/x`.
     """
     decoded = _PARAMETERS.sub("", decoded_path(path).replace("\\", "/"))
-    return list(dict.fromkeys(map(normal_path, (_PARAMETERS.sub("", path), decoded))))
+    normal = map(normal_path, (_PARAMETERS.sub("", path), decoded))
+    return list(dict.fromkeys((*normal, _SLASHES.sub("/", path))))
 
 
 def without_suffixes(path: str, static_suffixes: Container[str]) -> list[str]:

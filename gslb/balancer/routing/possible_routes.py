@@ -109,7 +109,7 @@ class PossibleRoutes:
         path = request.path.decode("ascii")
         if _find_unusual(path) is None:
             return self._of_plain(own, request, path, _LIKELY_STATIC)
-        # Decode first: an escape may hide a capital letter, a final slash or a suffix.
+        # An escape may hide a capital letter, a final slash or a suffix, and decoding may end one.
         return [
             route
             for reading in common_readings(path)

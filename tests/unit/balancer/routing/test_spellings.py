@@ -51,6 +51,16 @@ def test_no_spelling_evades_an_access_rule_or_a_limit(guarded, path):
 
 
 @EACH_KIND
+@pytest.mark.parametrize("folder", ["/api/", "/API/", "//api//"])
+@pytest.mark.parametrize(
+    "suffix", [".json%2fx", ".json%2Fx/", ".a%5cb", ".a%2f..%2fb", ".a%3b%2fb"]
+)
+def test_an_escaped_slash_in_the_suffix_evades_no_rule(guarded, folder, suffix):
+    """Rails finds the route before it decodes the format."""
+    assert rules(guarded, f"{folder}login{suffix}") == {"access", "limits"}
+
+
+@EACH_KIND
 @given(path=st.sampled_from(["logins", "login-help", "login/help", "blogin"]).flatmap(spellings))
 def test_no_spelling_of_a_neighbour_counts_against_a_limit(guarded, path):
     assert "limits" not in rules(guarded, path)
