@@ -802,12 +802,22 @@ def has_safe_idle(connections: ServerConnections, now: float) -> bool:
     Idle connections that turn out to be closed are discarded on the way. One that the server may
     be about to close is discarded, too. The request's new connection takes its place, so that the
     pool doesn't grow with each request. The others stay for requests that can be sent again.
+
+    No connection is safe while the server `closes_at_once`. A restart can look the same, so the last
+    idle one stays then, to show whether the server keeps it.
     """
+    server = connections.parent or connections
     while connections.idle:
         upstream = connections.idle[-1]
+        if server.closes_at_once and (upstream.is_kept or connections.idle[0].is_kept):
+            server.closes_at_once = False
         is_too_old = now - upstream.idle_since > SAFE_IDLE_S and upstream.may_close_early
         if is_too_old or now <= connections.unsafe_until:
             upstream.abort()
+            return False
+        if server.closes_at_once:
+            if len(connections.idle) > 1:
+                upstream.abort()
             return False
         if is_open(upstream):
             return True

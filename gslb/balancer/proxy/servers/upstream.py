@@ -292,6 +292,9 @@ class ServerConnections:
         slow_connect_s: How long a request waits for a connection before it tries another server.
         may_be_gone: The last connect has failed, or the server has since dropped a request. See
             `RELAY_CLOSE_S` in connector.py.
+        closes_at_once: The server has closed a connection right after its first response, without
+            saying so, as uWSGI always does. This holds until it is seen to keep one: see
+            `has_safe_idle` in connector.py.
         unsafe_until: When requests that aren't safe to repeat may use idle connections again.
         tls_log_due: The earliest time to log another failed handshake.
     """
@@ -301,6 +304,7 @@ class ServerConnections:
         "_wakeups",
         "addresses",
         "alternative",
+        "closes_at_once",
         "closes_surplus",
         "handshakes",
         "host",
@@ -384,6 +388,7 @@ class ServerConnections:
         self.quickest_handshake_s = 0.0
         self.slow_connect_s = rule.slow_s
         self.may_be_gone = False
+        self.closes_at_once = False
         self.unsafe_until = 0.0
         self.tls_log_due = 0.0
 
@@ -491,7 +496,10 @@ class ServerConnections:
         # Check all of them, because their timeouts may differ.
         for upstream in tuple(self.idle):
             is_due = upstream.idle_until < now or (upstream.fresh and self.may_be_synchronous)
-            is_surplus = self.closes_surplus and now - upstream.idle_since > surplus_s
+            idle_s = now - upstream.idle_since
+            is_surplus = self.closes_surplus and idle_s > surplus_s
+            if idle_s > SURPLUS_IDLE_S and upstream.phase == FREE:
+                upstream.is_kept = not upstream.fresh
             # A request may have taken it since the sweep began.
             if is_due and upstream in self.idle:
                 upstream.abort()
@@ -525,6 +533,8 @@ class Upstream(SocketReader, asyncio.Protocol):
         body_left: The rest of the response body: a number of bytes, CHUNKED or UNTIL_CLOSE.
         status_line: The start of the response's status line, such as `HTTP/1.1 200`.
         fresh: Whether the connection has yet to complete its first response.
+        is_kept: Whether an idle connection has outlived a response: it has served another request, or
+            has stayed open for SURPLUS_IDLE_S.
         response_begun: Whether the full parser has received data for the current request.
         got_eof: Whether the server has closed its side properly. With TLS, that takes a
             close_notify alert.
@@ -549,6 +559,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         "idle_timeout_s",
         "idle_until",
         "interim_count",
+        "is_kept",
         "keep_until",
         "may_close_early",
         "phase",
@@ -575,6 +586,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.reusable = True
         self.status_line = b""
         self.fresh = True
+        self.is_kept = False
         self.response_begun = False
         self.paused = 0
         self.write_paused = False
@@ -649,6 +661,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.request = None
 
         if phase == FREE:
+            self._note_idle_close()
             self.connections.remove(self)
         elif request is None:
             # `abort` has detached the request, which must not be notified.
@@ -690,7 +703,13 @@ class Upstream(SocketReader, asyncio.Protocol):
         """Handle the server's half-close. An idle connection must not get another request."""
         self.got_eof = True
         if self.phase == FREE:
+            self._note_idle_close()
             self.abort()
+
+    def _note_idle_close(self) -> None:
+        connections = self.connections.parent or self.connections
+        if connections.may_be_synchronous and not (self.fresh or self.is_kept):
+            connections.closes_at_once = True
 
     def abort(self) -> None:
         """Close the connection now, without notifying its request."""
@@ -749,6 +768,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         """Send a request. If it `may_wait` in the WriteBatch, no more of its body may follow."""
         self.request = request
         self.phase = REQUEST_SENT
+        self.is_kept = not self.fresh  # it becomes idle again only after a response
 
         # The request keeps its message, because a retry may take it to another server or region.
         if self.connections.host_field:

@@ -135,6 +135,72 @@ async def test_a_post_replaces_an_old_connection_unless_its_timeout_is_known(
     assert len(running.proxy.pools["web"].connections["web-1"].idle) == 1
 
 
+async def close_all(running, server) -> None:
+    """Let the server close its connections without notice, and wait until the proxy has seen that."""
+    for writer in tuple(server.writers):
+        writer.close()
+    await until(lambda: not running.proxy.pools["web"].connections["web-1"].open)
+
+
+async def answer_once(backend, reader, writer):
+    """Like uWSGI, read no second request. The close comes a moment too late to prevent one."""
+    backend.heads.append(await read_head(reader))
+    writer.write(OK)
+    await reader.read(1)
+
+
+@pytest.mark.parametrize("quiet_s", [0, 3600])
+@pytest.mark.parametrize("options", [{}, {"idle_timeout_s": 60.0}])
+async def test_posts_get_new_connections_once_a_server_closes_right_after_a_response(
+    start, backend, options, quiet_s
+):
+    server = await backend(answer_once)
+    running = await start(plan_of(pool_with([server], **options)))
+    sweep_at(running.proxy, running.proxy.runtime.now)
+    await status_of(running, GET)
+    await close_all(running, server)
+
+    sweep_at(running.proxy, running.proxy.runtime.now + quiet_s)
+    assert [await status_of(running, POST) for _ in range(5)] == 5 * [200]
+    assert len(server.heads) == 6
+    assert len(running.proxy.pools["web"].connections["web-1"].idle) <= 2
+
+
+@pytest.mark.parametrize("proof", ["stays open", "is reused"])
+async def test_posts_reuse_connections_again_when_the_server_keeps_one(start, backend, proof):
+    server = await backend()
+    running = await start(plan_of(pool_with([server])))
+    sweep_at(running.proxy, running.proxy.runtime.now)
+    await status_of(running, GET)
+    await close_all(running, server)  # as in a restart
+
+    for _ in range(3):
+        await status_of(running, POST)
+    assert server.connections == 4
+    if proof == "is reused":
+        await status_of(running, GET)
+    else:
+        sweep_at(running.proxy, running.proxy.runtime.now + 0.5)
+    for _ in range(3):
+        await status_of(running, POST)
+    assert server.connections == 4
+
+
+@pytest.mark.parametrize(("requests", "idle_s"), [(2, 0), (1, 2)])
+async def test_the_close_of_a_connection_that_was_kept_changes_nothing(
+    start, backend, requests, idle_s
+):
+    server = await backend()
+    running = await start(plan_of(pool_with([server])))
+    for _ in range(requests):
+        await status_of(running, GET)
+    sweep_at(running.proxy, running.proxy.runtime.now + idle_s)
+    await close_all(running, server)
+    for _ in range(3):
+        await status_of(running, POST)
+    assert server.connections == 2
+
+
 async def fill_idle(running, server, count: int) -> None:
     """Leaves `count` idle connections to the server, each of which has served a request."""
     usual_handler = server.handler
