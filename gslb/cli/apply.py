@@ -506,7 +506,8 @@ def _new_holds(before: Sequence[RolloutOverview], after: Sequence[RolloutOvervie
 def _apply(session: RolloutSession, options: _Options) -> str:
     """Carry out ``gslb apply``, and return the summary of a success."""
     texts = ConfigTexts(options.directory)
-    config = load_without_secrets(texts)
+    # A recovery revokes stolen keys, which must not wait for other corrections.
+    config = load_without_secrets(texts, strict=options.urgency is not Urgency.RECOVERY)
     if not options.is_in_folder and not has_public_keys(options.directory):
         raise GslbError(
             f"there is no deploy key {options.key_path}. If the cluster has none, copy the files "

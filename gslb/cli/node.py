@@ -37,10 +37,20 @@ from gslb.steering.geo.locate import Locator
 @click.option(
     "--for", "node", metavar="NAME", help="Check the certificates of this edge or region only."
 )
+@click.option(
+    "--lenient",
+    is_flag=True,
+    help="Only warn of the errors with which a node still loads the files.",
+)
 @secrets_option
 @json_option
 def check(
-    bundle: Path | None, directory: Path, node: str | None, without_secrets: bool, as_json: bool
+    bundle: Path | None,
+    directory: Path,
+    node: str | None,
+    lenient: bool,
+    without_secrets: bool,
+    as_json: bool,
 ) -> int:
     """Check the configuration files, certificates and keys.
 
@@ -61,6 +71,7 @@ def check(
             keys=KeyChecks(node, time.time(), files=not without_secrets),
             geo_files=not without_secrets,
             texts=None if bundle else current_texts(directory),
+            strict=not lenient,
         )
         if node is not None and node not in config.regions and config.edges:
             edge_settings(config, node)  # raises UnknownName
@@ -73,6 +84,8 @@ def check(
         message = str(error)
         show(CheckErrors.from_error(error), lambda _: echo(message, err=True), as_json=as_json)
         return EXIT_ERROR
+    for problem in config.tolerated:
+        echo(f"warning: {problem}", err=True)
     summary = CheckSummary(
         folder=str(directory),
         cluster=plan.cluster,

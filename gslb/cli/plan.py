@@ -182,7 +182,7 @@ def _load(directory: Path, environment: Mapping[str, str] | None) -> _Loaded:
         texts=current_texts(directory),
     )
     try:
-        config = load_texts(keys=KeyChecks(None, time.time(), files=False))
+        config = load_texts(keys=KeyChecks(None, time.time(), files=False), strict=True)
     except ConfigError as error:
         problems = error.problems
         config = load_texts()

@@ -89,11 +89,13 @@ def reload_nodes(directory: Path, *, node: str | None, as_json: bool, **query: s
     if not (node or has_public_keys(directory) or find_access(directory)):
         try:
             # Zone files are skipped, since the nodes read them anyway.
-            load(directory, environment=dict(os.environ), zones=NoZones())
+            config = load(directory, environment=dict(os.environ), zones=NoZones())
         except ConfigError as error:
             echo(str(error), err=True)
             echo("gslb: nothing was reloaded: every node keeps its configuration", err=True)
             return EXIT_ERROR
+        for problem in config.tolerated:
+            echo(f"warning: {problem}", err=True)
     urls = host_urls(directory, node, as_json=as_json)
     return _reload_each(urls, as_json=as_json, **query)
 

@@ -27,6 +27,7 @@ from gslb.config.schema.short_forms import expand
 from gslb.config.validate.child_zones import check_ds_records
 from gslb.config.validate.client_certificates import check_client_certificates
 from gslb.config.validate.config import check_all
+from gslb.config.validate.empty_keys import check_empty_keys
 from gslb.config.validate.hosts import check_hosts
 from gslb.config.validate.keys import check_keys
 from gslb.config.validate.reachability import check_reachability
@@ -108,6 +109,7 @@ def load(
     zones: ZoneCache | None = None,
     geo_files: bool = True,
     texts: ConfigTexts | None = None,
+    strict: bool = False,
 ) -> Config:
     """Load and validate a configuration: ``gslb.yaml``, and one ``*.yaml`` file for each region.
 
@@ -120,6 +122,8 @@ def load(
         zones: A cache for compiled zones.
         geo_files: Whether the GeoIP databases must exist.
         texts: Reads the files, and keeps their texts.
+        strict: Whether to refuse what `Document.tolerate` reports, as commands do that check or
+            write a new configuration. Otherwise it is in `Config.tolerated`.
 
     Raises:
         ConfigError: With all problems that were found, ordered by file and line.
@@ -144,11 +148,16 @@ def load(
     if keys is not None and config is not None and not any(one.problems for one in documents):
         check_region_names(main.document, config)
     problems = [problem for document in documents for problem in document.problems]
+    tolerated = [problem for document in documents for problem in document.tolerated]
+    if strict:
+        problems += tolerated
     if problems or config is None:
-        main_file = main.document.file
-        problems.sort(key=lambda problem: (problem.file != main_file, problem.file, problem.line))
-        raise ConfigError(problems, config)
-    return config
+        raise ConfigError(_in_order(problems, main.document.file), config)
+    return config.model_copy(update={"tolerated": _in_order(tolerated, main.document.file)})
+
+
+def _in_order(problems: list[ConfigProblem], main_file: str) -> tuple[ConfigProblem, ...]:
+    return tuple(sorted(problems, key=lambda one: (one.file != main_file, one.file, one.line)))
 
 
 def _read_documents(directory: Path, texts: ConfigTexts) -> dict[str, Document]:
@@ -226,4 +235,5 @@ def _validate_document(document: Document, model: type[S], folder: ConfigFolder)
                 break
         else:
             break
+    check_empty_keys(document, model)
     return source

@@ -76,32 +76,60 @@ class Document:
         tree: Its content, which is empty if the file can't be read.
         problems: The errors found so far.
         invalid_paths: The paths of the values that the schema rejected.
+        tolerated: The errors with which a node still loads the file: see `tolerate`.
+        empty_keys: The line and the name of each key that has nothing after it, not even `null`.
     """
 
     file: str
     tree: YamlMapping
     problems: list[ConfigProblem] = field(default_factory=list)
     invalid_paths: list[tuple[str | int, ...]] = field(default_factory=list)
+    tolerated: list[ConfigProblem] = field(default_factory=list)
+    empty_keys: set[tuple[int, str]] = field(default_factory=set)
 
     def add(
         self, line: int, message: str, remedy: str = "", path: tuple[str | int, ...] = ()
     ) -> None:
         """Add a problem at a line. Beyond PROBLEMS_MAX, one last problem says there are more."""
-        if len(self.problems) < PROBLEMS_MAX:
-            # Many messages quote the invalid value, and they end up in logs and alerts.
-            message, remedy = _without_credentials(message), _without_credentials(remedy)
-            self.problems.append(ConfigProblem(self.file, line, dotted(path), message, remedy))
-        elif len(self.problems) == PROBLEMS_MAX:
-            message = f"there are more than {PROBLEMS_MAX} errors in this file"
-            self.problems.append(ConfigProblem(self.file, 0, "", message, "correct these first"))
+        self._append(self.problems, line, message, remedy, path)
 
     def add_at(
         self, path: tuple[str | int, ...], message: str, remedy: str = "", line: int = 0
     ) -> None:
         """Add a problem at ``path``, unless an invalid value below or above may have caused it."""
-        is_below_invalid = any(path[: len(invalid)] == invalid for invalid in self.invalid_paths)
-        if not self.any_invalid_in(path) and not is_below_invalid:
+        if not self._touches_invalid(path):
             self.add(line or self.line(*path), message, remedy, path)
+
+    def tolerate(
+        self, path: tuple[str | int, ...], message: str, remedy: str, line: int = 0
+    ) -> None:
+        """Like `add_at`, for an error in something that a released version has accepted.
+
+        It stops only a strict `load`. Otherwise an upgrade could keep a node from starting, or from
+        going back. So the value must go on working as it did, and the node reports a problem.
+        """
+        if not self._touches_invalid(path):
+            self._append(self.tolerated, line or self.line(*path), message, remedy, path)
+
+    def _append(
+        self,
+        problems: list[ConfigProblem],
+        line: int,
+        message: str,
+        remedy: str,
+        path: tuple[str | int, ...],
+    ) -> None:
+        if len(problems) < PROBLEMS_MAX:
+            # Many messages quote the invalid value, and they end up in logs and alerts.
+            message, remedy = _without_credentials(message), _without_credentials(remedy)
+            problems.append(ConfigProblem(self.file, line, dotted(path), message, remedy))
+        elif len(problems) == PROBLEMS_MAX:
+            message = f"there are more than {PROBLEMS_MAX} errors in this file"
+            problems.append(ConfigProblem(self.file, 0, "", message, "correct these first"))
+
+    def _touches_invalid(self, path: tuple[str | int, ...]) -> bool:
+        is_below_invalid = any(path[: len(invalid)] == invalid for invalid in self.invalid_paths)
+        return is_below_invalid or self.any_invalid_in(path)
 
     def any_invalid_in(self, path: tuple[str | int, ...]) -> bool:
         """Whether the schema has rejected the value at ``path``, or any value below it."""
@@ -366,7 +394,10 @@ class _Builder:
                     key_line, "a key is not plain text", "quote keys that start with [, { or *"
                 )
             key = self._without_surrogates(event.value, key_line)
-            value = self._build_value(next(self._events), depth + 1)
+            value_event = next(self._events)
+            value = self._build_value(value_event, depth + 1)
+            if value is None and isinstance(value_event, ScalarEvent) and not value_event.value:
+                self._document.empty_keys.add((key_line, key))
 
             if key in mapping:
                 remedy = f"it is on line {mapping.lines[key]}, too: remove one"

@@ -11,7 +11,7 @@ from pydantic import Field, InstanceOf
 
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.region import BalancerSection, RegionFile
-from gslb.errors import NoBalancer, UnknownName
+from gslb.errors import ConfigProblem, NoBalancer, UnknownName
 from gslb.model import SharedBytes
 
 MAIN_FILE = "gslb.yaml"
@@ -27,6 +27,9 @@ class Config(ClusterFile):
         {}, description="each zone's records, with those of its master file"
     )
     zone_notes: tuple[str, ...] = Field((), description="what was merged in the files of zones")
+    tolerated: tuple[InstanceOf[ConfigProblem], ...] = Field(
+        (), description="the errors that stop `gslb check` and `gslb apply`, but no node"
+    )
 
     @property
     def balancers(self) -> dict[str, BalancerSection]:

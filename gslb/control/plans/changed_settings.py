@@ -15,7 +15,7 @@ def changed_settings(old: Config, new: Config) -> list[str]:
     for section, *path in _differences(old, new):
         if section == "zone_images":
             keys.append(f"zones.{path[0]}.records")
-        elif section != "zone_notes":
+        elif section not in {"zone_notes", "tolerated"}:
             keys.append(".".join((section, *path)))
     return list(dict.fromkeys(keys))
 

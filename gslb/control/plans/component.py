@@ -32,7 +32,7 @@ from gslb.control.plans.geo_database_copy import GeoDatabaseCopies
 from gslb.control.plans.models import PlanStatus
 from gslb.control.plans.plan_comparison import sample_answers
 from gslb.control.plans.pools import Rows, merge, with_discovered, with_weights
-from gslb.control.plans.problems import geo_database_unusable, restart_needed
+from gslb.control.plans.problems import geo_database_unusable, restart_needed, tolerated_errors
 from gslb.control.plans.recent_networks import RecentNetworkCollector
 from gslb.errors import ConfigError, ConfigProblem, UnknownName
 from gslb.http.probe_token import probe_tokens
@@ -450,6 +450,8 @@ class Plans(Component):
             headline = "{nodes} serves without its admin address"
             details = (self._context.admin_problem,)
             yield Problem("config_refused", Subject(aspect="admin address"), headline, details)
+        if self.config.tolerated:
+            yield tolerated_errors(self.config.tolerated, str(self._context.config_directory))
         if self.needs_restart and not self.revisions.restart:
             yield restart_needed(self._context.node, self.needs_restart)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from gslb.errors import ConfigError, ConfigProblem
 from gslb.model import Service
 from gslb.model.problems import Problem, Subject
 from gslb.steering.restrictions import fences
@@ -14,6 +15,13 @@ def restart_needed(node: str, keys: Sequence[str]) -> Problem:
     subject = Subject(node=node, aspect="settings")
     cause = f"it still uses the old {', '.join(keys)}"
     return Problem("node_differs", subject, f"{node} needs a restart", (cause,))
+
+
+def tolerated_errors(errors: Sequence[ConfigProblem], directory: str) -> Problem:
+    """Return the problem of a node that runs with errors which `gslb check` refuses."""
+    headline = "The configuration in use at {nodes} has errors"
+    summary = ConfigError(errors).summary_in(directory)
+    return Problem("config_refused", Subject(aspect="errors"), headline, (summary,))
 
 
 def geo_database_unusable(error: str, services: Iterable[Service], *, geo_missing: bool) -> Problem:

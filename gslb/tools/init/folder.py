@@ -182,7 +182,7 @@ def _check(directory: Path) -> Config:
             derived = directory / f"check-{name}"
             write_host_folder(derived, folder.files_for(name))
             for node in host.nodes:
-                load(derived, environment={}, keys=KeyChecks(node, now))
+                load(derived, environment={}, keys=KeyChecks(node, now), strict=True)
     except ConfigError as error:
         reasons = (f"{one.path}: {one.message} ({one.remedy})" for one in error.problems)
         raise GslbError(f"nothing was written: {'; '.join(reasons)}") from None

@@ -27,10 +27,12 @@ ADMIN_CERTIFICATE = "admin.pem"
 GITIGNORE = ".gitignore"
 
 
-def load_without_secrets(texts: ConfigTexts) -> Config:
-    """Check a configuration as `gslb check config` does, and return it."""
+def load_without_secrets(texts: ConfigTexts, *, strict: bool = False) -> Config:
+    """Check a configuration, and return it. With ``strict``, this is `gslb check config`."""
     keys = KeyChecks(None, time.time(), files=False)
-    config = load(texts.directory, environment=None, keys=keys, geo_files=False, texts=texts)
+    config = load(
+        texts.directory, environment=None, keys=keys, geo_files=False, texts=texts, strict=strict
+    )
     for region in (None, *config.balancers):
         compile_plan(config, region=region)
     return config

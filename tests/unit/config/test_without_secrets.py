@@ -54,9 +54,12 @@ def test_no_secret_is_read(tmp_path, capsys):
     with pytest.raises(ConfigError) as refused:
         load(tmp_path, environment={})
     assert len(refused.value.problems) > 10
-    assert check.callback(None, tmp_path, node=None, as_json=False, without_secrets=True) == 0, (
-        capsys.readouterr().err
-    )
+    assert (
+        check.callback(
+            None, tmp_path, node=None, lenient=False, as_json=False, without_secrets=True
+        )
+        == 0
+    ), capsys.readouterr().err
     assert "not checked: secrets, certificates, GeoIP databases" in capsys.readouterr().out
 
 
@@ -77,5 +80,10 @@ def test_other_mistakes_are_still_found(tmp_path, capsys):
         "cookie: {env: COOKIE_KEY}", "cookie: swordfish"
     )
     write(tmp_path, broken)
-    assert check.callback(None, tmp_path, node=None, as_json=False, without_secrets=True) == 2
+    assert (
+        check.callback(
+            None, tmp_path, node=None, lenient=False, as_json=False, without_secrets=True
+        )
+        == 2
+    )
     assert "this doesn't specify the source of the secret" in capsys.readouterr().err
