@@ -111,6 +111,9 @@ class Explanation:
     claim_note: Annotated[
         str, doc("with `from: kubernetes`, whose claims apply to the queried name")
     ] = ""
+    subnet_note: Annotated[
+        str, doc("set if DNS ignores this address as a client subnet, because it is private")
+    ] = ""
     worker_problems: Annotated[
         Sequence[str], doc("the problems of this node's workers, which may answer differently")
     ] = ()

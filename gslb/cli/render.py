@@ -129,8 +129,8 @@ def _print_caveats(explanation: Explanation) -> None:
                 "regions know it only if it is among its `aliases`."
             )
         )
-    if explanation.claim_note:
-        console.print(escape(explanation.claim_note))
+    for note in filter(None, (explanation.claim_note, explanation.subnet_note)):
+        console.print(escape(note))
     for region in explanation.regions:
         for step in region.notes:
             if region.selected and step.stage == "address":

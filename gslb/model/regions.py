@@ -187,11 +187,13 @@ class ClientNetwork:
     Attributes:
         cidrs: The configured networks that contain it, as written, the most specific first.
         asn: The number of its autonomous system, or 0 if unknown.
+        is_private: Whether its addresses aren't routed on the Internet.
     """
 
     location: Location | None = None
     cidrs: tuple[str, ...] = ()
     asn: int = 0
+    is_private: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -64,6 +64,10 @@ KINDS: tuple[tuple[str, int | None], ...] = (("A", 4), ("AAAA", 6), (FRONT_DOOR,
 # The stages of the trace that exclude a region whatever its health: step 1 of the model in
 # docs/reference/health.md.
 EXCLUDING_STAGES = frozenset({"address", "fence", "leader", "failback", "claim"})
+PRIVATE_SUBNET_NOTE = (
+    "This applies to queries and requests that come from this private address. If a resolver passes "
+    "it on as the client subnet, DNS steers by the resolver's address: use that as the client."
+)
 
 
 class ExplainError(GslbError):
@@ -170,6 +174,10 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
     by_leader = {}
     if inputs.offline and follows_leader(service.chain):
         by_leader = _by_leader(service, views, client)
+    # With the scope 0 and without a hash, all resolvers get this same answer.
+    is_ignored = inputs.locator.ignored_scope(service.name, address, family) and any(
+        answer.scope for answer in answers.values()
+    )
     return Explanation(
         offline=inputs.offline,
         name=service.name,
@@ -186,6 +194,7 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
         family_notes=_zone_notes(service, plan) or _family_notes(service, status),
         addresses_by_leader=by_leader,
         claim_note=_claim_note(query_name, service, inputs) or "",
+        subnet_note=PRIVATE_SUBNET_NOTE if is_ignored else "",
     )
 
 

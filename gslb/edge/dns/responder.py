@@ -360,7 +360,7 @@ class Responder:
             if rotation is not None:
                 answer = next(rotation)
             else:
-                answer, scope = self._steered_answers.by_ipv4_subnet(entry, net, now)
+                answer, scope = self._steered_answers.by_ipv4_subnet(entry, net, source, now)
         self._cells[answer.cell] += 1
 
         # Build the response, with an OPT record that echoes the options of the query.

@@ -13,6 +13,10 @@ engine for each query would be too slow, so answers are cached in two steps:
 Some policies spread the clients of one class over several regions, by a hash of the client's "hash
 unit": its /24 or /48. Their answers are cached for each class and hash unit.
 
+A private client subnet may be ignored in favour of the resolver's address (see
+`Locator.ignored_scope`). Its answer differs between resolvers, so none is ever cached under its key.
+The fast paths, in Python and in C, therefore find nothing, and need no test of their own.
+
 Only `gslb.edge.dns.responder` uses this module.
 """
 
@@ -67,6 +71,9 @@ SUBNETS_MAX = 1000
 
 # The prefix length of the IPv4 networks in `SteeredName.blocks`.
 _BLOCK_BITS = 16
+# This is added to the class of a source address that would be ignored as a client subnet. It is
+# above all class ids, and keeps that resolver's answer from being found under the subnet's key.
+_PRIVATE_SOURCE = 1 << 40
 # The name `*.` in wire form. In the cache, it stands for every name below a wildcard.
 _WILDCARD_NAME = b"\1*\0"
 # What precedes the data of a record: a pointer to its owner, its type, class, TTL and length.
@@ -362,10 +369,10 @@ class SteeredAnswers:
         if subnet is None or not subnet.source_length:
             return self.by_source(steered, source, now), 0
 
-        answer, _, scope = self._get_or_decide(
-            steered, subnet.address, subnet.family, subnet.source_length, now
+        answer, key, scope = self._get_or_decide(
+            steered, subnet.address, subnet.family, subnet.source_length, source, now
         )
-        if self._subnets_to_record:
+        if self._subnets_to_record and key is not None:
             self._record_subnet(steered, subnet.address, subnet.family)
         return answer, scope
 
@@ -382,7 +389,7 @@ class SteeredAnswers:
         # Either the source is new, or its answer was dropped when the Status changed.
         address = ip_address(source)
         answer, key, _ = self._get_or_decide(
-            steered, int(address), address.version, address.max_prefixlen, now
+            steered, int(address), address.version, address.max_prefixlen, None, now
         )
         if cached_key is None:
             self._count_client()
@@ -390,7 +397,7 @@ class SteeredAnswers:
         return answer
 
     def by_ipv4_subnet(
-        self, steered: SteeredName, net: bytes, now: float
+        self, steered: SteeredName, net: bytes, source: str, now: float
     ) -> tuple[CachedAnswer, bytes]:
         """Return the answer for the most common kind of client subnet, an IPv4 /24.
 
@@ -401,6 +408,7 @@ class SteeredAnswers:
         Args:
             steered: The name that is queried.
             net: The first three bytes of the subnet's address.
+            source: The resolver's address.
             now: The time in seconds, on the clock of the Status.
 
         Returns:
@@ -426,25 +434,35 @@ class SteeredAnswers:
                     steered.blocks[net[:2]] = class_id, _BYTE_STRINGS[scope]
                 return next(rotation), _BYTE_STRINGS[scope]
 
-        answer, _, scope = self._get_or_decide(steered, address, 4, 24, now)
-        if self._subnets_to_record:
+        answer, key, scope = self._get_or_decide(steered, address, 4, 24, source, now)
+        if self._subnets_to_record and key is not None:
             self._record_subnet(steered, address, 4)
         return answer, _BYTE_STRINGS[scope]
 
     def _get_or_decide(
-        self, steered: SteeredName, address: int, family: int, source_length: int, now: float
+        self,
+        steered: SteeredName,
+        address: int,
+        family: int,
+        source_length: int,
+        resolver: str | None,
+        now: float,
     ) -> tuple[CachedAnswer, Hashable, int]:
         """Return a client's cached answer, or run the steering engine and cache its decision.
 
+        `resolver` is the source of a query with a client subnet, or None if `address` is the source.
+
         Returns:
             The answer, its cache key, and its scope: the length of the prefix around the client for
-            which the answer is valid.
+            which the answer is valid. The key is None if the client subnet is ignored.
 
         Raises:
             CacheMissLimitError: The answer isn't cached, and a flood leaves no time to build it.
         """
         service = steered.service
         class_id, views, scope = self.locator.find(service.name, address, family, source_length)
+        if resolver is None and self.locator.ignored_scope(service.name, address, family):
+            class_id += _PRIVATE_SOURCE
 
         # If the answers for this class depend on a hash, each hash unit has its own entry.
         key: Hashable = class_id
@@ -453,6 +471,11 @@ class SteeredAnswers:
         rotation = steered.ready.get(key)
 
         if rotation is None:
+            if resolver and (private := self.locator.ignored_scope(service.name, address, family)):
+                answer = self.by_source(steered, resolver, now)
+                # With the scope 0, the service gives all clients and resolvers the same answer.
+                return answer, None, private if scope or answer.hashed else 0
+
             self.prepare()
             self._count_answer()
             unit = client_unit(address, family)

@@ -6,17 +6,17 @@ are looked up in the database itself (see gslb.steering.geo.locate).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from gslb.errors import GeoError
 from gslb.model import ClientNetwork, GeoSource, Location, Service
-from gslb.steering.engine import policies, views
+from gslb.steering.engine import views
 from gslb.steering.geo.database import AsnDatabase, Database, GeoFile
 from gslb.steering.geo.locate import chain_key
-from gslb.steering.geo.named_networks import NamedNetworks
+from gslb.steering.geo.named_networks import IgnoredSubnets, NamedNetworks, asns_named
 from gslb.steering.geo.prefixes import NOWHERE, ClassTable, build
 
 
@@ -44,7 +44,7 @@ def build_tables(
         by_network = build(NOWHERE, ClientNetwork)
     else:
         by_network = _read(Database, geo, ClientNetwork)
-    numbers = {number for service in services.values() for number in _asns_named(service)}
+    numbers = {number for service in services.values() for number in asns_named(service)}
     if asn is not None and numbers:
         # Numbers without a rule would only split the table into many useless intervals.
         by_asn = _read(AsnDatabase, asn, lambda number: number if number in numbers else 0)
@@ -52,16 +52,12 @@ def build_tables(
             by_asn, lambda network, number: replace(network, asn=number)
         )
     named = NamedNetworks(services.values(), corrections or {})
-    if named.table is not None:
-        by_network = by_network.overlay(named.table, named.describe)
+    by_network = by_network.overlay(named.table, named.describe)
     chains = {chain_key(service): service for service in services.values()}
-    return {key: by_network.regroup(partial(views, service)) for key, service in chains.items()}
-
-
-def _asns_named(service: Service) -> Iterator[int]:
-    for policy in policies(service):
-        if hasattr(policy, "asns_named"):
-            yield from policy.asns_named()
+    return {
+        key: by_network.regroup(partial(views, service), IgnoredSubnets(service).contains)
+        for key, service in chains.items()
+    }
 
 
 def _read(

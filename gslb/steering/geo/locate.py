@@ -22,17 +22,18 @@ from gslb.steering.geo.ipv4_in_ipv6 import (
     shifted,
     unwrap,
 )
-from gslb.steering.geo.named_networks import NamedNetworks
+from gslb.steering.geo.named_networks import PRIVATE_BLOCKS, IgnoredSubnets, NamedNetworks
 from gslb.steering.geo.prefixes import NOWHERE, ClassTable, build
 
 NETWORKS_CACHED = 65_536  # size of each chain's cache of classes by network
+SUBNETS_CACHED = 4096  # size of each chain's cache of private subnets
 
 Views = tuple[Hashable, ...]
 T = TypeVar("T")
 
 
 def chain_key(service: Service) -> bytes:
-    """Return a digest of everything that the views of a service depend on.
+    """Return a digest of everything that the classes of a service depend on.
 
     Within one version of gslb, chains with equal keys have equal tables. This relies on the `repr`
     of a policy including all its options (see gslb.steering.policy).
@@ -43,7 +44,7 @@ def chain_key(service: Service) -> bytes:
     ]
     # The classes of two packages may have the same `repr`.
     names = [policy.name for policy in policies(service)]
-    depends_on = repr((names, service.chain, service.chains_by_location, regions))
+    depends_on = repr((names, service.chain, service.chains_by_location, regions, PRIVATE_BLOCKS))
     return blake2b(depends_on.encode(), digest_size=16).digest()
 
 
@@ -52,6 +53,9 @@ class _ChainClasses:
 
     The classes of the table are numbered from 1 upwards, and those that were found without the
     table from -1 downwards. So the views of a class id never change.
+
+    The networks in `ignored` have classes of their own, so that no answer for a public subnet is
+    cached for them, or has a scope that covers them.
     """
 
     __slots__ = (
@@ -60,15 +64,19 @@ class _ChainClasses:
         "_ids_by_views",
         "_service",
         "_views_without_table",
+        "ignored",
+        "ignored_scopes",
         "table",
     )
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        self._ids_by_views: dict[Views, int] = {}
+        self._ids_by_views: dict[tuple[Views, bool], int] = {}
         self._ids_by_network: dict[ClientNetwork, int] = {}
         self._views_without_table: list[Views] = []
         self._all_views: tuple[Views, ...] = ()
+        self.ignored = IgnoredSubnets(service)
+        self.ignored_scopes: dict[tuple[int, int], int] = {}  # see `Locator.ignored_scope`
         self.table: ClassTable | None = None
 
     def views_of(self, network: ClientNetwork) -> Views:
@@ -97,7 +105,8 @@ class _ChainClasses:
         class_id = self._ids_by_network.get(network)
         if class_id is None:
             class_views = self.views_of(network)
-            class_id = self._ids_by_views.setdefault(class_views, ~len(self._views_without_table))
+            key = class_views, self.ignored.contains(network)
+            class_id = self._ids_by_views.setdefault(key, ~len(self._views_without_table))
             if class_id == ~len(self._views_without_table):
                 self._views_without_table.append(class_views)
             if len(self._ids_by_network) >= NETWORKS_CACHED:
@@ -133,6 +142,7 @@ class Locator:
         self._database = database
         self._asn = asn
         self._named_networks = NamedNetworks(services.values(), corrections or {})
+        self._private = NamedNetworks((), {}).table
         self._by_key: dict[bytes, _ChainClasses] = {}
         self._chains: dict[str, _ChainClasses] = {}
         for name, service in services.items():
@@ -194,6 +204,27 @@ class Locator:
             class_id = chain.class_of(network)
         return class_id, chain.views(class_id), scope
 
+    def ignored_scope(self, service_name: str, address: int, family: int) -> int:
+        """Return 0, unless the service ignores a client subnet at this address.
+
+        Then the resolver's address counts (see gslb.steering.geo.named_networks), and the result is
+        the scope: the length of a private prefix in which all subnets are ignored.
+        """
+        chain = self._chains[service_name]
+        scope = chain.ignored_scopes.get((address, family))
+        if scope is not None:
+            return scope
+        _, is_private = self._private.views[self._private.find(address, family)[0]]
+        if not is_private:
+            return 0
+
+        network, length = self.locate(address, family)
+        if len(chain.ignored_scopes) >= SUBNETS_CACHED:
+            chain.ignored_scopes.clear()
+        scope = length if chain.ignored.contains(network) else 0
+        chain.ignored_scopes[address, family] = scope
+        return scope
+
     def location_name(self, address: int, family: int) -> str:
         """Return the name of a client's location, for `explain`. See Database.location_name."""
         network, _ = self.locate(address, family)
@@ -209,8 +240,6 @@ class Locator:
         network = ClientNetwork(location, asn=asn or 0)
         length = max(length, asn_length)
         table = self._named_networks.table
-        if table is None:
-            return network, length
         class_id, scope = table.find(address, family)
         return self._named_networks.describe(network, table.views[class_id]), max(length, scope)
 

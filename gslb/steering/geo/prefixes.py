@@ -45,7 +45,7 @@ class ClassTable:
         lows6: The lower 64 bits by index, for the few intervals where they aren't zero.
         classes6: The class of each IPv6 interval, which may be EMBEDDED.
         views: The views of each class.
-        unlocated: The class of clients without a location.
+        unlocated: The class of IPv6 addresses in an embedding range that have no IPv4 address.
         firsts4: Narrows the search: the starts with `start >> shift4 == n` begin at index
             `firsts4[n]`.
         shift4: See `firsts4`.
@@ -108,21 +108,29 @@ class ClassTable:
         nearer = before if before < after else after  # noqa: FURB136 - min() is twice as slow
         return class_id, 129 - nearer.bit_length()
 
-    def regroup(self, views_of: Callable[[Any], Hashable]) -> ClassTable:
-        """Return a table whose views are `views_of(view)`, with equal neighbours merged."""
+    def regroup(
+        self, views_of: Callable[[Any], Hashable], is_apart: Callable[[Any], bool] = lambda _: False
+    ) -> ClassTable:
+        """Return a table whose views are `views_of(view)`, with equal neighbours merged.
+
+        The views for which `is_apart` is true share no class with the others, unless all clients
+        have the same new view.
+        """
         assert isinstance(self.views, tuple)  # not from an image
-        numbers: dict[Hashable, int] = {}
+        numbers: dict[tuple[Hashable, bool], int] = {}
         new_class = [EMBEDDED]  # by the old class
         for view in self.views[1:]:
-            class_id = numbers.setdefault(views_of(view), len(numbers) + 1)
+            class_id = numbers.setdefault((views_of(view), is_apart(view)), len(numbers) + 1)
             new_class.append(class_id)
+        new_views = [view for view, _ in numbers]
         # If all clients have one class, the embedded address doesn't matter, and the scope is 0.
-        if len(numbers) == 1:
-            new_class[EMBEDDED] = 1
+        if len(set(new_views)) == 1:
+            new_views = new_views[:1]
+            new_class = [1] * len(new_class)
         table = _TableBuilder()
         for family in (4, 6):
             table.add(family, ((start, new_class[old]) for start, old in self._intervals(family)))
-        return table.finish(numbers, new_class[self.unlocated])
+        return table.finish(new_views, new_class[self.unlocated])
 
     def overlay(self, other: ClassTable, view_of: Callable[[Any, Any], Hashable]) -> ClassTable:
         """Return a table whose views combine those of two tables by `view_of(ours, theirs)`."""

@@ -380,3 +380,13 @@ def test_many_regions_are_ranked_with_linear_work(limit):
         assert [(row.rank, row.name) for row in rows] == list(enumerate(order, 1))
 
     assert_linear(work)
+
+
+@pytest.mark.parametrize(
+    ("client", "is_ignored"),
+    [("192.168.1.0/24", True), ("fd00::1", True), ("10.1.2.0/24", False), ("81.2.69.0/24", False)],
+)
+def test_a_private_subnet_refers_to_the_resolver(client, is_ignored):
+    given = knowledge(Cidr({"10.1.0.0/16": ("us",)}), eu="up", us="up")
+    note = explain(given, "www.example.com", client, 0.0).subnet_note
+    assert ("resolver" in note) == is_ignored

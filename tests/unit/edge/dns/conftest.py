@@ -9,6 +9,7 @@ import bisect
 import dataclasses
 import random
 from collections.abc import Iterator, Sequence
+from functools import partial
 from types import SimpleNamespace
 
 import dns.edns
@@ -35,6 +36,7 @@ from gslb.model import (
 )
 from gslb.steering.engine import views
 from gslb.steering.geo.locate import Locator, chain_key
+from gslb.steering.geo.named_networks import IgnoredSubnets, NamedNetworks
 from gslb.steering.geo.prefixes import build
 from gslb.steering.policies.nearest import Nearest
 from tests.support.dns.zones import make_zone
@@ -197,11 +199,10 @@ def tools() -> SimpleNamespace:
 
 def make_locator(services: dict[str, Service], database: Places, *, tables: bool = True) -> Locator:
     locator = Locator(database, services)
+    named = NamedNetworks(services.values(), {})
     for service in services.values() if tables else ():
-        table = build(
-            database.networks(),
-            lambda location, service=service: views(service, ClientNetwork(location)),
-        )
+        by_network = build(database.networks(), ClientNetwork).overlay(named.table, named.describe)
+        table = by_network.regroup(partial(views, service), IgnoredSubnets(service).contains)
         locator.install({chain_key(service): table})
     return locator
 

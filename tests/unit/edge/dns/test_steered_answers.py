@@ -108,7 +108,7 @@ def test_a_sample_has_the_networks_of_clients_and_no_address(case):
     for source in ("4.4.4.4", "4.4.4.5", "2001:db8:1:2::3"):
         case.decider.by_source(case.steered, source, NOW)
     case.of("8.8.8.0")
-    case.decider.by_ipv4_subnet(case.steered, bytes((8, 8, 9)), NOW)
+    case.decider.by_ipv4_subnet(case.steered, bytes((8, 8, 9)), "127.0.0.1", NOW)
     networks = {(0x04040400, 4), (0x08080800, 4), (0x08080900, 4), (0x20010DB80001 << 80, 6)}
     by_service = case.decider.recent_networks(0.5)
     assert by_service.keys() == {"www.example.com"}
@@ -119,19 +119,23 @@ def test_a_sample_has_client_subnets_that_no_cache_has(case, monkeypatch):
     """A real GeoIP database divides most /16s, so that their clients are not cached."""
     monkeypatch.setattr(steered_answers, "_BLOCK_BITS", -1)
     case.of("4.4.4.0")
-    case.decider.by_ipv4_subnet(case.steered, bytes((4, 4, 5)), NOW)  # its answer is ready
-    case.decider.by_ipv4_subnet(case.steered, bytes((8, 8, 8)), NOW)  # its answer is made
+    case.decider.by_ipv4_subnet(
+        case.steered, bytes((4, 4, 5)), "127.0.0.1", NOW
+    )  # its answer is ready
+    case.decider.by_ipv4_subnet(
+        case.steered, bytes((8, 8, 8)), "127.0.0.1", NOW
+    )  # its answer is made
     networks = case.decider.recent_networks(0.5)["www.example.com"]
     assert set(map(unit_address, networks)) == {(0x04040400, 4), (0x04040500, 4), (0x08080800, 4)}
     for n in range(3 * steered_answers.SUBNETS_MAX):
-        case.decider.by_ipv4_subnet(case.steered, bytes((4, n >> 8, n & 255)), NOW)
+        case.decider.by_ipv4_subnet(case.steered, bytes((4, n >> 8, n & 255)), "127.0.0.1", NOW)
     assert len(case.decider.recent_networks(0.5)["www.example.com"]) == steered_answers.SAMPLED_MAX
 
 
 def test_the_subnets_of_a_cached_block_count_like_all_others(case):
     """If a /16 counted once, a university with a third of the clients would be shown as 0 %."""
     for number in range(steered_answers.SUBNETS_MAX + 1):
-        case.decider.by_ipv4_subnet(case.steered, bytes((4, 4, number % 60)), NOW)
+        case.decider.by_ipv4_subnet(case.steered, bytes((4, 4, number % 60)), "127.0.0.1", NOW)
     assert case.steered.blocks
     assert len(case.decider.recent_networks(0.5)["www.example.com"]) == 60
     assert not case.steered.blocks, "its queries must reach the next sample, too"

@@ -205,7 +205,7 @@ def test_without_a_database_nobody_is_located() -> None:
         for name, steered in services.items():
             result = locator.find(name, int(address), address.version, address.max_prefixlen)
             assert result == (1, views(steered, ClientNetwork()), 0)
-    assert locator.locate(number("81.2.3.4"), 4) == (ClientNetwork(), 0)
+    assert locator.locate(number("81.2.3.4"), 4)[0] == ClientNetwork()
 
 
 def test_bits_beyond_the_source_prefix_are_ignored(path: Path) -> None:

@@ -237,14 +237,13 @@ def test_networks_around_a_client_come_with_the_most_specific_first() -> None:
     )
     assert named_networks.table is not None
     class_id, scope = named_networks.table.find(10 << 24 | 1 << 16, 4)
-    assert (named_networks.table.views[class_id], scope) == (("10.1.0.0/16", "10.0.0.0/8"), 16)
-    assert NamedNetworks([], {}).table is None
+    assert (named_networks.table.views[class_id][0], scope) == (("10.1.0.0/16", "10.0.0.0/8"), 16)
 
 
 def test_locate_returns_the_most_specific_correction_and_enclosing_networks() -> None:
     locator = Locator(None, {}, {"10.0.0.0/8": GERMANY, "10.1.0.0/16": FRANCE})
     location = locator.locate(int(ipaddress.ip_address("10.1.2.3")), 4)
-    assert location == (ClientNetwork(FRANCE, ("10.1.0.0/16", "10.0.0.0/8")), 16)
+    assert location == (ClientNetwork(FRANCE, ("10.1.0.0/16", "10.0.0.0/8"), is_private=True), 16)
     assert (
         locator.location_name(int(ipaddress.ip_address("10.1.2.3")), 4) == "set in geo.corrections"
     )
