@@ -53,7 +53,10 @@ def fingerprints(config: Config, *, edge: bool) -> dict[str, str]:
         ).hexdigest()
 
     images = {origin: image.digest for origin, image in config.zone_images.items()}
-    result = {"configuration": fingerprint(config, images, tuple(config.regions))}
+    # The notes have paths, and a cached zone has none. Leaving their key out would change every
+    # fingerprint.
+    settings = config.model_copy(update={"zone_notes": ()})
+    result = {"configuration": fingerprint(settings, images, tuple(config.regions))}
     names = list(config.regions)
     result |= {f"region {name}": fingerprint(config.regions[name]) for name in names[:REGIONS_MAX]}
     if names[REGIONS_MAX:]:

@@ -2,9 +2,12 @@
 
 import pytest
 
+from gslb import __version__
 from gslb.config.compile.fingerprints import fingerprints
+from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.load import load
 from tests.support.clusters.sandbox import Sandbox
+from tests.support.config.config_files import CLUSTER, FILES, WEST, loaded, write
 
 SECRETS = {"CLUSTER": "a key of the tests: thirty-two characters", "COOKIE": "c" * 32}
 
@@ -74,3 +77,45 @@ def test_every_value_of_the_configuration_counts(sandbox, monkeypatch):
     fingerprints_of(sandbox)
     assert " at 0x" not in "".join(texts)
     assert "servers=" in "".join(texts)
+
+
+PATHS = {
+    "gslb.yaml": CLUSTER.replace("ttl: 1h", "file: zone")
+    .replace("name: blog", "name: example.com")
+    .replace("type: CNAME", "type: TXT")
+    + "acme: {ca: ca.pem}\ngeo: {database: geo.mmdb, asn_database: asn.mmdb}\n",
+    "west.yaml": WEST.replace(
+        "  routes:",
+        "  access_log: {file: access.log}\n"
+        "  limits_redis: 'rediss://redis.test?ssl_ca_certs=ca.pem'\n"
+        "  error_pages: {'503': page.html}\n"
+        "  routes:",
+    ).replace("      retries:", "      tls: {ca: ca.pem}\n      retries:"),
+    "zone": "a A 192.0.2.1\na A 192.0.2.1\nother.test. A 192.0.2.1\n",
+    "page.html": "",
+}
+
+
+def test_equal_files_in_other_folders_or_from_the_cache_are_equal(tmp_path):
+    cache = ZoneCache(tmp_path)
+    configs = []
+    for name, zones in (("a", None), ("b", cache), ("c", cache)):
+        (tmp_path / name).mkdir()
+        folder = write(tmp_path / name, FILES | PATHS)
+        configs.append(load(folder, environment={}, geo_files=False, zones=zones))
+    assert configs[0].zone_notes and configs[0].tolerated
+    first, *others = (fingerprints(config, edge=True) for config in configs)
+    assert others == [first, first]
+
+
+def test_fingerprints_change_only_with_the_version(tmp_path):
+    """Nodes of one version compare them, so a new setting or format needs a new version."""
+    released = {
+        "0.3.0": {
+            "configuration": "074bbea9058e",
+            "region east": "224ffed82f01",
+            "region west": "4ee5e3fe45b1",
+        }
+    }
+    current = fingerprints(loaded(tmp_path), edge=True)
+    assert current == released.get(__version__, current)
