@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Container, Iterable
 
 from gslb.config.schema.cluster import ZoneSection
 from gslb.config.schema.services import RecordSection
 from gslb.model import Record
+
+# The end of a name with at least two labels, of which the last could be a top-level domain.
+_TOP_LEVEL = re.compile(r"(?<!\\)\.(?:[a-z]{2,63}|xn--[a-z0-9-]{1,59})\Z", re.IGNORECASE)
 
 
 def absolute(name: str, origin: str) -> str:
@@ -19,6 +23,11 @@ def absolute(name: str, origin: str) -> str:
 def inside(name: str, origin: str) -> bool:
     """Return whether an absolute name is the origin or below it."""
     return name == origin or name.endswith(f".{origin}")
+
+
+def could_be_absolute(name: str) -> bool:
+    """Return whether a relative name would also be a name on the Internet, with a last dot."""
+    return _TOP_LEVEL.search(name) is not None
 
 
 def zone_of(name: str, origins: Container[str]) -> str | None:

@@ -10,7 +10,7 @@ from gslb.common.patterns import wildcard_matcher
 from gslb.config.compile.plan import compile_plan
 from gslb.config.compile.region_names import is_defined
 from gslb.config.files.key_directory import KeyDirectory
-from gslb.config.files.zone_names import absolute, is_placeholder, zone_of
+from gslb.config.files.zone_names import absolute, could_be_absolute, is_placeholder, zone_of
 from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import suggest
 from gslb.config.schema.services import UpdateKeySection
@@ -29,7 +29,7 @@ from gslb.config.validate.urls import (
     redirect_notes,
 )
 from gslb.edge.dns.records import tokens, type_name
-from gslb.edge.dns.wire import ALIAS, CNAME, HTTPS, MX, NS, SRV, SVCB, name_text
+from gslb.edge.dns.wire import ALIAS, CNAME, HTTPS, MX, NS, SRV, SVCB, encode_name, name_text
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import ZoneImage
 from gslb.edge.dns.zones import Zones
@@ -527,6 +527,23 @@ def _note_record_targets(config: Config, origin: str, zones: Zones) -> Iterator[
                 )
             elif not _has_records(target, zones) and not _is_updatable(config, name.lower()):
                 yield f"{record}, which has no records"
+            elif _may_lack_dot(target, origin, zones):
+                yield (
+                    f"{record}, which only a wildcard matches. If you mean {name[: -len(origin)]} "
+                    "itself, write it with its last dot"
+                )
+
+
+def _may_lack_dot(target: bytes, origin: str, zones: Zones) -> bool:
+    """Return whether a target looks like an outside name, and only `*.origin` matches it."""
+    zone = zones.find(target)
+    relative = name_text(target).removesuffix(f".{origin}")
+    if zone is None or zone.origin != wire_name(origin) or target == zone.origin:
+        return False
+    if not could_be_absolute(relative):
+        return False
+    below_origin = encode_name(relative.rpartition(".")[2], zone.origin)
+    return zone.get(b"\1*" + zone.origin) is not None and zone.get(below_origin) is None
 
 
 def _is_updatable(config: Config, name: str) -> bool:

@@ -6,7 +6,7 @@ The code that finds conflicts between records also builds the zone's image.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from hashlib import blake2b
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -29,7 +29,7 @@ from gslb.config.files.zone_names import (
 from gslb.config.schema.cluster import ClusterFile, ZoneSection
 from gslb.config.schema.plugins import KeyPath, suggest
 from gslb.edge.dns.master_file import MasterFileReader
-from gslb.edge.dns.records import parse_record
+from gslb.edge.dns.records import NAME_FIELDS, parse_record, tokens
 from gslb.edge.dns.zone_builder import RecordConflict, ZoneBuilder, wire_name
 from gslb.errors import ConfigProblem
 from gslb.model import SharedBytes
@@ -197,6 +197,7 @@ class ZoneCheck:
     def image(self, cache: ZoneCache | None) -> SharedBytes:
         """Return the zone's image. If the zone has errors, report them and return an empty one."""
         self._check_nameservers()
+        self._check_repeated_zone()
         files = self._open_files(self._zone.file) if self._zone.file is not None else None
 
         # Building an image is slow, so reuse one that was built from the same sources.
@@ -267,6 +268,41 @@ class ZoneCheck:
             elif addresses and not inside(host, self._origin):
                 remedy = f"its addresses belong to another zone: write {name}: []"
                 self._document.add_at(path, f"{host} is outside the zone", remedy)
+
+    def _check_repeated_zone(self) -> None:
+        """Report names that end in the zone's name without a dot, and so would get it twice."""
+        origin = self._origin
+        for path, name in self._names_in_zone():
+            if inside(name, origin):
+                short = "@" if name == origin else name.removesuffix(f".{origin}")
+                spelling = f'"{short}"' if short[:1] in {"@", "*"} else short
+                self._document.tolerate(
+                    (*self._path, *path),
+                    f"without a last dot, this is {name}.{origin}",
+                    f"write {spelling}, or {name}. with its last dot",
+                )
+
+        contact = self._zone.contact.lower().removesuffix(".")
+        if "@" not in contact and contact.endswith(f".{origin}"):
+            self._document.tolerate(
+                (*self._path, "contact"),
+                f"without an @, this is {contact}@{origin}",
+                f"write {contact.removesuffix(f'.{origin}')}@{origin}",
+            )
+
+    def _names_in_zone(self) -> Iterator[tuple[KeyPath, str]]:
+        """Yield the names that are relative unless they end in a dot, in lower case."""
+        for name in self._zone.nameservers:
+            yield ("nameservers", name), name
+        for index, record in enumerate(self._zone.records):
+            yield ("records", index, "name"), record.name
+            if positions := NAME_FIELDS.get(record.type):
+                for position, token in enumerate(tokens(record.data)):
+                    if position in positions and token["text"]:
+                        yield ("records", index, "data"), token["text"].strip('"').lower()
+        for index, key in enumerate(self._zone.updates):
+            for position, name in enumerate(key.names):
+                yield ("updates", index, "names", position), name
 
     def _add_inline(self, builder: ZoneBuilder) -> None:
         """Add the records that are written in ``gslb.yaml``."""

@@ -139,6 +139,7 @@ class MasterFileReader:
         """
         self.findings = Findings()
         self._zone = zone
+        self._zone_twice = zone[:-1] + zone
         self._ttl_s = ttl_s
         self._add_record = add
         self._load_include = include
@@ -193,6 +194,9 @@ class MasterFileReader:
             context.owner_failed = True
             context.owner = encode_name(tokens[0], context.origin).lower()
             context.owner_failed = False
+            if context.owner.endswith(self._zone_twice) and not tokens[0].endswith("."):
+                note = "names without a last dot get the zone's name a second time"
+                self.findings.merge(note, context.file, context.line)
             index = 1
         elif context.owner is None:
             # The error in the owner's name has already been reported.

@@ -42,6 +42,14 @@ TYPES = (
     "A", "AAAA", "ALIAS", "CAA", "CNAME", "DNAME", "DNSKEY", "DS", "HTTPS", "LOC", "MX", "NAPTR",
     "NS", "PTR", "SRV", "SSHFP", "SVCB", "TLSA", "TXT", "URI",
 )  # fmt: skip
+# By type, the positions of the fields that are domain names. The SOA has rules of its own.
+NAME_FIELDS = {
+    **dict.fromkeys(("ALIAS", "CNAME", "DNAME", "NS", "PTR"), (0,)),
+    **dict.fromkeys(("AFSDB", "HTTPS", "KX", "MX", "RT", "SVCB"), (1,)),
+    "NAPTR": (5,),
+    "RP": (0, 1),
+    "SRV": (3,),
+}
 # This token introduces data in hexadecimal digits (RFC 3597 §5).
 GENERIC = r"\#"
 # The types whose data is one domain name.
