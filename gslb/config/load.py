@@ -32,6 +32,7 @@ from gslb.config.validate.hosts import check_hosts
 from gslb.config.validate.keys import check_keys
 from gslb.config.validate.reachability import check_reachability
 from gslb.config.validate.services import check_region_names
+from gslb.config.validate.subdivisions import check_subdivisions
 from gslb.config.validate.urls import check_urls
 from gslb.config.yaml_tree import YamlMapping
 from gslb.errors import ConfigError, ConfigProblem
@@ -147,6 +148,8 @@ def load(
     # Commands that only talk to a node pass no `keys`, and may not have compiled the zones.
     if keys is not None and config is not None and not any(one.problems for one in documents):
         check_region_names(main.document, config)
+    if (keys is not None or strict) and config is not None:
+        check_subdivisions(main.document, config)
     problems = [problem for document in documents for problem in document.problems]
     tolerated = [problem for document in documents for problem in document.tolerated]
     if strict:

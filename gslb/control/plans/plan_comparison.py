@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Any
 
 from gslb.common.file_stamp import file_stamp
+from gslb.common.text import some_names
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
 from gslb.control.plans.comparison.answers import Recent, answers, sample_size
@@ -23,6 +24,7 @@ from gslb.model.answer_sample import AnswersResponse
 from gslb.model.findings import ConfigFinding, accept_option, unaccepted
 from gslb.steering.geo.database import AsnDatabase, Database, GeoFile
 from gslb.steering.geo.locate import Locator
+from gslb.steering.geo.subdivisions import lost_subdivisions
 from gslb.store.directory import StateDirectory
 
 log = logging.getLogger("gslb.control")
@@ -76,7 +78,17 @@ def with_saved_databases(plan: Plan, config: Config, state: StateDirectory) -> P
 
 
 def refuse_database(old: Plan, moves_max: float, recent: Recent, database: GeoFile[Any]) -> None:
-    """Raise GeoError if a GeoIP database that was replaced would move too many clients."""
+    """Raise GeoError if a GeoIP database that was replaced would move too many clients.
+
+    It may not lose a subdivision that has a rule either, however few clients are there.
+    """
+    if isinstance(database, Database) and old.geo is not None:
+        in_use = Database(old.geo.path, mapped=old.geo.mapped)
+        if lost := lost_subdivisions(old.services.values(), in_use, database):
+            raise GeoError(
+                f"{database.path}: it has no subdivision {some_names(lost)}, whose rules would match "
+                "no client; replace the file, or remove these rules"
+            )
     source = GeoSource(str(database.path), database.stamp)
     new = replace(old, geo=source) if isinstance(database, Database) else replace(old, asn=source)
     comparison = compare_plans(old, locator_of(old), new, locator_of(new), recent)

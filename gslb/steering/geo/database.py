@@ -39,6 +39,7 @@ RECORDS_CACHED = 65_536
 # A file is accepted if any of the first networks of a family, up to this many, has a value.
 SAMPLE_NETWORKS = 10_000
 _SEPARATOR_BYTES = 16
+_METADATA_MARKER = b"\xab\xcd\xefMaxMind.com"  # it follows the data section
 # This is a page that was never written. No valid database has so many zeros in a row.
 _HOLE = bytes(4096)
 # The exceptions that different versions of the decoder raise for a damaged record.
@@ -205,6 +206,35 @@ class Database(GeoFile[Location]):
 
     def value_of(self, record: object) -> Location | None:
         return location_of(record)
+
+    def subdivisions(self) -> Iterator[str]:
+        """Iterate over the codes that clients can have, such as "US-CA". Some may be repeated.
+
+        Walking through millions of networks would take seconds, so this reads the records in the
+        order in which they are stored. They share their parts through pointers, which are followed
+        only for a new pair of a country and its subdivisions.
+
+        Raises:
+            GeoError: The file is damaged.
+        """
+        offset = self._tree.size_bytes + _SEPARATOR_BYTES
+        end = self.content.rfind(_METADATA_MARKER)
+        shallow = Decoder(self.content, offset, pointer_test=True)  # returns pointers as numbers
+        seen = set()
+        try:
+            while offset < end:
+                start = offset
+                record, offset = shallow.decode(start)
+                if not isinstance(record, dict) or "subdivisions" not in record:
+                    continue
+                pair = repr((record.get("country"), record["subdivisions"]))
+                if pair not in seen:
+                    location = location_of(self._decoder.decode(start)[0])
+                    seen.add(pair)
+                    if location is not None and location.subdivision:
+                        yield f"{location.country}-{location.subdivision}"
+        except UNREADABLE as error:
+            raise self._damage_error(error) from error
 
     def location_name(self, address: int, family: int) -> str:
         """Return the name of an address's location, such as "London, England, United Kingdom".

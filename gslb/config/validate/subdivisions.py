@@ -1,0 +1,69 @@
+"""Reports rules for subdivisions that no client can have. Such a fence would be open."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from gslb.common.text import some_names
+from gslb.config.files.yaml_reader import Document
+from gslb.config.schema.config import Config
+from gslb.config.schema.plugins import KeyPath
+from gslb.config.schema.services import ServiceSection
+from gslb.config.validate.zones import path_of
+from gslb.errors import GeoError
+from gslb.model import Policy
+from gslb.steering.geo.database import Database
+from gslb.steering.geo.subdivisions import search, subdivisions_named
+
+
+def check_subdivisions(document: Document, config: Config) -> None:
+    """Check the rules of all services. The database is opened only if one names a subdivision."""
+    rules = [
+        rule
+        for name, service in config.services.items()
+        for rule in _rules(service, path_of(document, "services", name))
+    ]
+    known = {correction.subdivision or "" for correction in config.geo.corrections.values()}
+    wanted = {code for _, code in rules} - known
+    if wanted and config.geo.database is not None:
+        try:
+            database = Database(config.geo.database)
+        except GeoError:
+            return  # it may be only on the nodes, which report a file that they can't open
+        try:
+            known |= search(database, wanted)
+        except GeoError as error:
+            document.tolerate(("geo", "database"), str(error), "")
+            return
+
+    for path, code in rules:
+        if code not in known:
+            message = (
+                f"the GeoIP database has no subdivision {code}, so this rule matches no client"
+            )
+            document.tolerate(path, message, _remedy(code[:2], known))
+
+
+def _rules(service: ServiceSection, path: KeyPath) -> Iterator[tuple[KeyPath, str]]:
+    """Yield the path and the code of each rule for a subdivision."""
+
+    def in_chain(chain: Iterable[Policy], *keys: str) -> Iterator[tuple[KeyPath, str]]:
+        for index, policy in enumerate(chain):
+            for code in subdivisions_named(policy):
+                yield (*path, *keys, index, policy.name, "subdivisions", code), code
+
+    yield from in_chain(service.steering, "steering")
+    for code in service.by_location.subdivisions:
+        yield (*path, "by_location", "subdivisions", code), code
+    for kind in type(service.by_location).model_fields:
+        for location, chain in getattr(service.by_location, kind).items():
+            yield from in_chain(chain, "by_location", kind, location)
+
+
+def _remedy(country: str, known: Collection[str]) -> str:
+    if codes := [code for code in known if code.startswith(f"{country}-")]:
+        return f"write an ISO 3166-2 code that it has, such as {some_names(codes)}"
+    return (
+        f"it has no subdivisions of {country}: write the rule for the whole country, or see "
+        "docs/reference/steering.md#subdivisions"
+    )
