@@ -17,6 +17,7 @@ from gslb.model import Location
 from gslb.steering.geo.database import Database
 from gslb.tools.migration import route53
 from gslb.tools.migration.conversion import ImportedZone, convert
+from gslb.tools.migration.dotless_names import Reading
 from gslb.tools.migration.files import ExistingFolder, config_files
 from gslb.tools.migration.folder import add_to_folder, read_folder, write_files
 from gslb.tools.migration.health_checks import HealthChecks
@@ -38,6 +39,14 @@ PLACEHOLDERS = ("192.0.2.1", "192.0.2.2")  # reserved for documentation (RFC 573
 )
 @click.option(
     "--zone", metavar="NAME", help="The zone of a master file [default: from its SOA record]."
+)
+@click.option(
+    "--dotless",
+    type=click.Choice(["absolute", "relative"]),
+    help=(
+        "Whether a name such as mx.example.net, without its last dot, is a full name or is in the "
+        "zone [default: stop, and list such names]."
+    ),
 )
 @click.option(
     "--nameserver",
@@ -72,6 +81,7 @@ def import_(
     file: Path,
     into: Path,
     zone: str | None,
+    dotless: Reading | None,
     nameservers: tuple[str, ...],
     health_checks: Path | None,
     replacements: tuple[str, ...],
@@ -94,7 +104,7 @@ def import_(
         record_sets = route53.read_record_sets(text, str(file))
         imported = convert(record_sets, HealthChecks(checks, replacements), folder.regions, notes)
     else:
-        imported = read_master_file(file, text, zone, notes)
+        imported = read_master_file(file, text, zone, notes, dotless)
     if notes.errors:
         for error in notes.errors:
             echo(f"error: {error}", err=True)
@@ -110,7 +120,7 @@ def import_(
     else:
         write_files(into, files)
         try:
-            config = load(into, environment=None)
+            config = load(into, environment=None, strict=True)
         except ConfigError:
             echo(
                 f"gslb: {into} was written, but has errors: fix them, and run gslb check",
@@ -147,7 +157,7 @@ def _nameservers(
         name, equals, address = option.partition("=")
         if not equals:
             raise GslbError(f"--nameserver {option!r}: write it as ns1=192.0.2.53")
-        name = name.removesuffix(f".{zone.name}")
+        name = name.lower().removesuffix(f".{zone.name}")
         servers.setdefault(name, ())
         if address:
             servers[name] += (address,)

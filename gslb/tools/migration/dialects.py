@@ -13,8 +13,10 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from gslb.edge.dns.records import tokens
+from gslb.config.files.zone_names import could_be_absolute
+from gslb.edge.dns.records import GENERIC, NAME_FIELDS, tokens
 from gslb.errors import GslbError
+from gslb.tools.migration.dotless_names import DotlessNames
 from gslb.tools.migration.notes import ImportNotes
 
 # Cloudflare serves this TTL for records that are exported with the TTL 1.
@@ -23,30 +25,47 @@ CLOUDFLARE_CONTACT = "dns.cloudflare.com."
 STRING_BYTES_MAX = 255
 # cli53 and Azure's command line write aliases with a class of their own.
 CLASSES = frozenset({"IN", "AWS", "AZURE"})
-# These types stand for a service of the provider: HTTP redirects, pools and scripts.
+# These types stand for a service of the provider: HTTP redirects, pools, scripts, and the
+# lookups of Windows in WINS.
 PROVIDER_TYPES = frozenset(
-    {"URL", "URL301", "URL302", "FRAME", "HTTPRED", "REDIRECT", "WR", "POOL", "LUA"}
+    {
+        "URL",
+        "URL301",
+        "URL302",
+        "FRAME",
+        "HTTPRED",
+        "REDIRECT",
+        "WR",
+        "POOL",
+        "LUA",
+        "WINS",
+        "WINSR",
+    }
 )
 # GoDaddy writes these words instead of its own addresses.
 PROVIDER_ADDRESSES = frozenset({"Parked", "WebsiteBuilder"})
 # The last field of these types is a domain name.
 TYPES_WITH_TARGET = frozenset({"CNAME", "ALIAS", "ANAME", "DNAME", "MX", "NS", "PTR", "SRV"})
+# Windows writes this time stamp before the TTL of a record that a dynamic update has added.
+_AGE = re.compile(r"\[AGE:\d+\]", re.ASCII).fullmatch
 # Matches one byte in a quoted string: a decimal escape, an escaped character, or a plain one.
 _BYTE = re.compile(r"\\\d{3}|\\.|.", re.ASCII | re.DOTALL)
 
 
 @dataclass(slots=True)
 class _Line:
-    """The first line of a record or a directive.
+    """A record or a directive, with the lines that continue it inside parentheses.
 
     Attributes:
-        index: The line number, starting at 0.
+        index: The number of its first line, starting at 0.
         owner: The owner as written; "" if it is inherited from the previous record.
         before_type: The TTL and the class.
         type: The record type or the directive; "" if the line is omitted.
         data: The fields after the type.
-        comment: The text after the semicolon.
+        comment: The rest of its first line after the last field.
         name: The absolute owner name, in lower case and without the trailing dot.
+        origin: The origin of its relative names, in the same form.
+        more_lines: The number of lines that continue it.
     """
 
     index: int
@@ -56,6 +75,8 @@ class _Line:
     data: list[str]
     comment: str
     name: str = ""
+    origin: str = ""
+    more_lines: int = 0
 
     def text(self) -> str:
         return " ".join([self.owner, *self.before_type, self.type, *self.data]) if self.type else ""
@@ -92,22 +113,26 @@ def _soa_owner(soa: _Line, origin: str) -> str:
     return soa.owner if "." in soa.owner else ""
 
 
-def standard_text(text: str, zone: str, notes: ImportNotes) -> str:
+def standard_text(text: str, zone: str, notes: ImportNotes, dotless: DotlessNames) -> str:
     """Rewrite the export of a zone as a master file.
 
     In both the argument and the result, one character stands for one byte.
     """
     lines = list(_parse_lines(text))
     original_texts = [line.text() for line in lines]
-    _complete_names(lines, zone)
+    _complete_names(lines, zone, dotless)
 
     records = [line for line in lines if not line.type.startswith("$")]
     if _is_from_cloudflare(text, records):
         _rewrite_cloudflare(records, notes)
     for record in records:
+        _remove_age(record, notes)
         _rewrite_alias(record, zone, notes)
         _remove_provider_service(record, notes)
+        _complete_targets(record, zone, dotless)
+        _complete_contact(record, notes)
         if record.type in {"TXT", "SPF"}:
+            _report_unquoted_text(record, notes)
             record.data = [piece for field in record.data for piece in _split_string(field)]
 
     # A record can't inherit its owner from a line that has been removed, so write it out.
@@ -121,6 +146,7 @@ def standard_text(text: str, zone: str, notes: ImportNotes) -> str:
         rewritten = line.text()
         if rewritten != original:
             result[line.index] = rewritten.lstrip() if line.type.startswith("$") else rewritten
+            result[line.index + 1 : line.index + 1 + line.more_lines] = [""] * line.more_lines
     return "\n".join(result)
 
 
@@ -128,25 +154,33 @@ def standard_text(text: str, zone: str, notes: ImportNotes) -> str:
 
 
 def _parse_lines(text: str) -> Iterator[_Line]:
-    """Iterate over the lines on which records and directives begin."""
-    depth = 0
-    for index, line in enumerate(text.split("\n")):
+    """Iterate over the records and directives."""
+    lines = enumerate(text.split("\n"))
+    for index, line in lines:
         fields, comment = _split_line(line)
-
-        # Skip the lines that continue a record inside parentheses.
-        is_continued = depth > 0
-        depth = max(0, depth + fields.count("(") - fields.count(")"))
-        if is_continued or not fields:
+        if not fields:
             continue
 
+        more_lines = 0
+        depth = fields.count("(") - fields.count(")")
+        while depth > 0 and (following := next(lines, None)):
+            more, _ = _split_line(following[1])
+            if more is None:
+                more = [following[1]]  # for the master file parser to refuse
+            depth += more.count("(") - more.count(")")
+            fields += more
+            more_lines += 1
+
         if fields[0].startswith("$"):
-            yield _Line(index, "", [], fields[0].upper(), fields[1:], comment)
+            yield _Line(
+                index, "", [], fields[0].upper(), fields[1:], comment, more_lines=more_lines
+            )
             continue
 
         # An indented line has no owner. The type is the first field after any TTL and class.
         owner = fields.pop(0) if line.startswith(fields[0]) else ""
         type_index = next(
-            (position for position, field in enumerate(fields) if not _is_ttl_or_class(field)), None
+            (position for position, field in enumerate(fields) if not _precedes_type(field)), None
         )
         if type_index is not None:
             yield _Line(
@@ -156,29 +190,30 @@ def _parse_lines(text: str) -> Iterator[_Line]:
                 fields[type_index].upper(),
                 fields[type_index + 1 :],
                 comment,
+                more_lines=more_lines,
             )
 
 
-def _split_line(line: str) -> tuple[list[str], str]:
+def _split_line(line: str) -> tuple[list[str] | None, str]:
     """Split a line into its fields, including parentheses, and its comment.
 
-    A line with an unpaired quote has no fields.
+    The fields are None if the line has an unpaired quote.
     """
     fields: list[str] = []
     for token in tokens(line):
         if token["bad"] is not None:
-            return [], ""
+            return None, ""
         if token["mark"] == ";":
-            return fields, line[token.end() :]
+            return fields, line[token.start() :]
         fields.append(token["text"] or token["mark"])
     return fields, ""
 
 
-def _is_ttl_or_class(field: str) -> bool:
-    return field[0].isdigit() or field.upper() in CLASSES
+def _precedes_type(field: str) -> bool:
+    return field[0].isdigit() or field.upper() in CLASSES or _AGE(field) is not None
 
 
-def _complete_names(lines: list[_Line], zone: str) -> None:
+def _complete_names(lines: list[_Line], zone: str, dotless: DotlessNames) -> None:
     """Add the trailing dot to names that are meant to be absolute, and set each line's `name`."""
     origin = zone
     name = zone
@@ -188,6 +223,7 @@ def _complete_names(lines: list[_Line], zone: str) -> None:
             # Azure's portal writes the zone's name as the origin, but without its trailing dot.
             if line.data[0].lower() == zone and origin:
                 line.data[0] += "."
+            line.data[0] = dotless.read(line.data[0], origin, line.index + 1, is_owner=True)
             origin = _full_name(line.data[0], origin)
 
         if line.type == "SOA" and line.owner == "@" and not origin:
@@ -204,9 +240,37 @@ def _complete_names(lines: list[_Line], zone: str) -> None:
 
         # GoDaddy writes the owners of SRV records like `_sip._tls.@`.
         line.owner = line.owner.removesuffix(".@")
+        # Route 53 writes a wildcard in octal, which a master file would read as the name `4`.
+        if line.owner.partition(".")[0] == r"\052":
+            line.owner = line.owner.replace(r"\052", "*", 1)
         if line.owner:
+            line.owner = dotless.read(line.owner, origin, line.index + 1, is_owner=True)
             name = _full_name(line.owner, origin)
         line.name = name
+        line.origin = origin
+
+
+def _complete_targets(record: _Line, zone: str, dotless: DotlessNames) -> None:
+    """Pass the names in a record's data to `dotless`, except those that the import replaces."""
+    if record.type not in NAME_FIELDS or (record.type == "NS" and record.name == zone):
+        return
+    indexes = [index for index, field in enumerate(record.data) if field not in {"(", ")"}]
+    for position, index in enumerate(indexes):
+        if position in NAME_FIELDS[record.type]:
+            record.data[index] = dotless.read(record.data[index], record.origin, record.index + 1)
+
+
+def _complete_contact(record: _Line, notes: ImportNotes) -> None:
+    """Add the dot that Azure omits after the mail address in the SOA record.
+
+    No client depends on this address, so it isn't worth stopping the import.
+    """
+    if record.type != "SOA" or len(record.data) < 2 or not record.origin:
+        return
+    local, _, domain = record.data[1].partition(".")
+    if could_be_absolute(domain):
+        record.data[1] += "."
+        notes.add(f"the contact in the SOA record has no last dot: it is read as {local}@{domain}")
 
 
 def _full_name(name: str, origin: str) -> str:
@@ -282,6 +346,12 @@ def _rewrite_cloudflare(records: list[_Line], notes: ImportNotes) -> None:
             )
 
 
+def _remove_age(record: _Line, notes: ImportNotes) -> None:
+    if any(map(_AGE, record.before_type)):
+        record.before_type = [field for field in record.before_type if not _AGE(field)]
+        notes.add("Windows would let this record age and expire: now it stays", record.name)
+
+
 def _rewrite_alias(record: _Line, zone: str, notes: ImportNotes) -> None:
     """Rewrite the providers' various forms of an alias as an ALIAS record."""
     if "AWS routing=" in record.comment:
@@ -315,6 +385,17 @@ def _remove_provider_service(record: _Line, notes: ImportNotes) -> None:
         )
         notes.add_difference(record.name, problem, "the record is left out")
         record.type = ""
+
+
+def _report_unquoted_text(record: _Line, notes: ImportNotes) -> None:
+    """Report a text such as `v=DMARC1; p=none`, which a master file doesn't read as it looks."""
+    fields = [field for field in record.data if field not in {"(", ")"}]
+    if not fields or fields[0].startswith('"') or fields[0] == GENERIC:
+        return
+    if len(fields) > 1 or (record.comment.startswith(";") and fields == record.data):
+        problem = 'its text has no quotes: put it between two straight ones (")'
+        result = "it ends at a semicolon, and each word is a string of its own, as in BIND"
+        notes.add_difference(record.name, problem, result)
 
 
 def _split_string(field: str) -> list[str]:

@@ -85,9 +85,8 @@ def add_to_folder(directory: Path, files: Mapping[str, str]) -> Config:
             raise GslbError(f"nothing was written, since {directory / name} already exists")
     directory = directory.absolute()
     try:
-        config = load(
-            directory, environment=None, geo_files=False, texts=_WithNewFiles(directory, files)
-        )
+        texts = _WithNewFiles(directory, files)
+        config = load(directory, environment=None, geo_files=False, texts=texts, strict=True)
     except ConfigError as error:
         summary = ConfigProblem(
             str(directory),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -13,7 +14,7 @@ import dns.rdatatype
 
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load
-from gslb.config.schema.config import MAIN_FILE
+from gslb.config.schema.config import MAIN_FILE, Config
 from gslb.edge.dns.wire import ALIAS
 from gslb.edge.dns.zone_image import ZoneImage
 from gslb.errors import ConfigError, ConfigProblem
@@ -21,6 +22,7 @@ from gslb.model import Record
 from gslb.tools.migration.conversion import ImportedZone
 from gslb.tools.migration.dialects import standard_text, zone_name
 from gslb.tools.migration.dns_answers import DNSSEC_TYPES
+from gslb.tools.migration.dotless_names import DotlessNames, Reading
 from gslb.tools.migration.notes import ImportNotes
 from gslb.tools.yaml_values import flow
 
@@ -41,7 +43,9 @@ class _SingleZoneTexts(ConfigTexts):
         return self._replaced[path] if path in self._replaced else super().read(path, size_max)
 
 
-def read_master_file(file: Path, text: str, zone: str | None, notes: ImportNotes) -> ImportedZone:
+def read_master_file(
+    file: Path, text: str, zone: str | None, notes: ImportNotes, reading: Reading | None = None
+) -> ImportedZone:
     """Read the records of a master file and of the files that it includes.
 
     It may include files from its own folder, and from the current folder if it lies below that.
@@ -51,26 +55,19 @@ def read_master_file(file: Path, text: str, zone: str | None, notes: ImportNotes
         text: The contents of the export.
         zone: The name of the zone; None to take it from the SOA record.
         notes: Collects what can't be translated exactly.
+        reading: How to read the names that may lack their last dot; None to refuse them.
 
     Raises:
         ConfigError: With all errors in the files.
         GslbError: If the name of the zone is neither given nor in the file.
     """
-    text = text.encode().decode("latin-1")
+    text = io.StringIO(text, newline=None).read().encode().decode("latin-1")
     name = (zone or zone_name(text)).lower().removesuffix(".")
     file = file.resolve()
-    directory = Path.cwd() if file.is_relative_to(Path.cwd()) else file.parent
-    texts = _SingleZoneTexts(directory, file, name, standard_text(text, name, notes))
-    try:
-        config = load(directory, environment=None, texts=texts)
-    except ConfigError as error:
-        own_files = {str(file), str(directory / MAIN_FILE)}
-        raise ConfigError(
-            [
-                problem if problem.file in own_files else _without_text(problem)
-                for problem in error.problems
-            ]
-        ) from None
+    dotless = DotlessNames(name, reading)
+    config = _load(file, name, standard_text(text, name, notes, dotless))
+    if dotless.settle(ZoneImage(config.zone_images[name].data), str(file)):
+        config = _load(file, name, standard_text(text, name, notes, dotless))
     for note in config.zone_notes:
         notes.add(note)
     origin = dns.name.from_text(name)
@@ -82,6 +79,23 @@ def read_master_file(file: Path, text: str, zone: str | None, notes: ImportNotes
             # The zone's own NS records come from `nameservers`.
             records.append(record)
     return ImportedZone(name, records)
+
+
+def _load(file: Path, zone: str, text: str) -> Config:
+    """Load a zone whose master file contains `text`. Raises ConfigError."""
+    directory = Path.cwd() if file.is_relative_to(Path.cwd()) else file.parent
+    try:
+        return load(
+            directory, environment=None, texts=_SingleZoneTexts(directory, file, zone, text)
+        )
+    except ConfigError as error:
+        own_files = {str(file), str(directory / MAIN_FILE)}
+        raise ConfigError(
+            [
+                problem if problem.file in own_files else _without_text(problem)
+                for problem in error.problems
+            ]
+        ) from None
 
 
 def _without_text(problem: ConfigProblem) -> ConfigProblem:

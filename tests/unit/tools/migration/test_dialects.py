@@ -6,6 +6,7 @@ from click.testing import CliRunner
 
 from gslb.cli.main import cli
 from gslb.tools.migration.dialects import standard_text
+from gslb.tools.migration.dotless_names import DotlessNames
 from gslb.tools.migration.notes import ImportNotes
 
 CLOUDFLARE = """;;
@@ -115,7 +116,7 @@ www.example.com 60 CNAME app.example.net
 old.example.com 60 CNAME www
 short 60 CNAME db.eu
 """
-    assert imported(tmp_path, text) == {
+    assert imported(tmp_path, text, "--dotless", "relative") == {
         "@ 60 MX 1 mail.example.com.",
         "www 60 CNAME app.example.net.",
         "old 60 CNAME www.example.com.",
@@ -129,13 +130,13 @@ def test_a_standard_file_is_not_changed():
         + '$TTL 1h\nurl A 192.0.2.1 ; x\n  TXT ( "a;b"\nURL )\n$GENERATE 1-2 a$ CNAME @\nbad TXT "open\n'
     )
     notes = ImportNotes()
-    assert standard_text(text, "example.com", notes) == text
+    assert standard_text(text, "example.com", notes, DotlessNames("example.com", None)) == text
     assert (list(notes), notes.errors) == ([], [])
 
 
-def test_a_relative_name_stays_relative_in_a_standard_file(tmp_path):
-    assert imported(tmp_path, STANDARD + "www.example.com 60 A 192.0.2.1\n") == {
-        "www.example.com 60 A 192.0.2.1"
+def test_a_relative_owner_stays_relative_in_a_standard_file(tmp_path):
+    assert imported(tmp_path, STANDARD + "www.example.net 60 A 192.0.2.1\n") == {
+        "www.example.net 60 A 192.0.2.1"
     }
 
 
@@ -196,3 +197,63 @@ def test_routing_policies_in_the_comments_of_cli53_are_not_dropped(tmp_path):
 def test_mistakes_have_the_lines_of_the_export(tmp_path):
     text = f"{CLOUDFLARE}bad.example.com. 1 IN MX mail\n"
     assert f"export:{text.count(chr(10))}: MX needs 2 fields" in run(tmp_path, text).stderr
+
+
+WINDOWS = """@  IN  SOA dc1.example.com. hostmaster. (
+\t6 900 600 86400
+\t3600 ) ; default TTL
+PC-01  [AGE:3634093]\t600\tA\t192.0.2.1
+       [AGE:3633973]\tAAAA\t2001:db8::1
+note   TXT\t( "[AGE:1]" )
+""".replace("\n", "\r\n")
+
+
+def test_the_time_stamps_of_windows_are_dropped(tmp_path):
+    assert imported(tmp_path, WINDOWS, "--zone", "example.com") == {
+        "pc-01 600 A 192.0.2.1",
+        "pc-01 3600 AAAA 2001:db8::1",
+        'note 3600 TXT "[AGE:1]"',
+    }
+
+
+def test_a_lookup_in_wins_is_left_out_only_if_that_is_accepted(tmp_path):
+    text = f"{STANDARD}@ 0 WINS L2 C900 (\n\t192.0.2.4 )\nwww 60 A 192.0.2.1\n"
+    assert "only the provider can answer `WINS" in run(tmp_path, text).stderr
+    assert imported(tmp_path, text, "--accept-all") == {"www 60 A 192.0.2.1"}
+
+
+def test_a_rewritten_record_keeps_the_mistakes_of_its_other_lines(tmp_path):
+    text = f'{STANDARD}key [AGE:1] TXT (\n "a"\n "open\n )\n'
+    assert "unmatched" in run(tmp_path, text).stderr
+
+
+@pytest.mark.parametrize(
+    ("written", "contact"),
+    [("dns.example.net", "dns.example.net."), ("host.master", "host.master.example.com.")],
+)
+def test_azure_writes_its_contact_without_the_last_dot(tmp_path, written, contact):
+    imported(tmp_path, STANDARD.replace(" host ", f" {written} "))
+    assert f" {contact} " in (tmp_path / "regions/example.com.zone").read_text()
+
+
+@pytest.mark.parametrize("data", ["v=DMARC1; p=reject", "v=spf1 mx -all", "“v=spf1 -all”"])
+def test_a_text_without_quotes_loses_its_spaces_only_if_that_is_accepted(tmp_path, data):
+    text = f"{STANDARD}a 60 TXT {data}\n"
+    assert "error: a.example.com: its text has no quotes" in run(tmp_path, text).stderr
+    imported(tmp_path, text, "--accept", "a.example.com")
+
+
+@pytest.mark.parametrize("data", ["path=/ ; a comment", '"a";b', '"k=rsa; p=A" B C\\;', "( a )"])
+def test_a_text_with_one_meaning_needs_no_quotes(tmp_path, data):
+    imported(tmp_path, f"{STANDARD}a 60 TXT {data}\n")
+
+
+def test_route_53_writes_a_wildcard_in_octal(tmp_path):
+    lines = "\\052.example.com. 60 A 192.0.2.1\n\\052.a 60 A 192.0.2.2\n"
+    assert imported(tmp_path, STANDARD + lines) == {"* 60 A 192.0.2.1", "*.a 60 A 192.0.2.2"}
+
+
+@pytest.mark.parametrize("end", ["\r", "\r\n"])
+def test_a_comment_ends_with_its_line(tmp_path, end):
+    text = f"; exported\n{STANDARD}a 60 A 192.0.2.1\n".replace("\n", end)
+    assert imported(tmp_path, text, "--zone", "example.com") == {"a 60 A 192.0.2.1"}
