@@ -154,14 +154,14 @@ class SignedEdge:
         return dns.message.from_wire(self.responder.respond(query.to_wire(), source, "udp", 1.0))
 
     def validated(
-        self, name: str, kind: str = "A", source: str = "127.0.0.1"
+        self, name: str, kind: str = "A", source: str = "127.0.0.1", **options: object
     ) -> dns.message.Message:
         """Asks twice, because the second answer may come from a cache."""
         rdatas = [
             dns.rdata.from_wire("IN", "DNSKEY", key, 0, len(key)) for key in self.keys.dnskeys
         ]
         for _ in range(2):
-            response = self.query(name, kind, source)
+            response = self.query(name, kind, source, **options)
             validate(response, dns.rrset.from_rdata_list(f"{ZONE}.", 3600, rdatas), self.now_s)
         return response
 

@@ -21,6 +21,7 @@ from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.fence import Fence
 from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.weighted import Weighted
+from tests.support.dns.signed_zones import WWW, SignedEdge, texts
 from tests.support.dns.udp_loops import UdpEdge
 from tests.support.dns.zones import make_zone
 from tests.support.geo.mmdb_tree import tree_of
@@ -177,6 +178,15 @@ def test_a_flood_does_not_count_a_cached_resolver_as_a_miss(edge):
     edge.ask("10.1.2.0/24", SINGAPORE)
     edge.responder.allow_cache_misses(0)
     assert edge.ask("10.3.4.0/24", SINGAPORE) == ("ap", 8)
+
+
+def test_a_signed_answer_is_that_of_the_resolver(tmp_path):
+    rules = Cidr({"81.0.0.0/8": ("eu",), "165.0.0.0/8": ("ap",)})
+    edge = SignedEdge(tmp_path, services=[replace(WWW, regions=(US, EU, AP), chain=(rules,))])
+    options = [dns.edns.ECSOption.from_text("10.1.2.0/24")]
+    for resolver, region in ((SINGAPORE, AP), (BERLIN, EU)):
+        reply = edge.validated("www", "A", resolver, options=options)
+        assert texts(reply.answer, "A") == list(region.ipv4)
 
 
 def test_the_compiled_loop_uses_the_resolver_too(edge, compiled_loop):

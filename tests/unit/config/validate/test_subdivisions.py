@@ -103,7 +103,7 @@ def test_a_correction_gives_clients_a_subdivision(folder, database):
 def test_a_database_that_is_only_on_the_nodes_is_left_to_them(folder):
     config_of(folder, "DE-BY")
     (folder / "own.mmdb").unlink()
-    load(folder, environment=None, geo_files=False, strict=True)
+    assert not load(folder, environment=None, geo_files=False, strict=True).tolerated
 
 
 @pytest.mark.rule(16)

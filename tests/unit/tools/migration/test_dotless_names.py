@@ -4,6 +4,7 @@ import pytest
 from click.testing import CliRunner
 
 from gslb.cli.main import cli
+from gslb.tools.migration.dotless_names import LISTED_MAX
 
 HEAD = """$ORIGIN example.org.
 $TTL 60
@@ -99,5 +100,5 @@ def test_an_owner_that_ends_in_the_zone_has_two_readings(tmp_path):
 
 def test_thousands_of_names_give_a_short_list(tmp_path):
     result = run(tmp_path, "\n".join(f"a{n} CNAME b{n}.example.net" for n in range(2000)))
-    assert len(result.stderr.splitlines()) < 50
+    assert result.stderr.count("has no last dot") == LISTED_MAX
     assert "2,000" in result.stderr
