@@ -806,16 +806,13 @@ def has_safe_idle(connections: ServerConnections, now: float) -> bool:
     No connection is safe while the server `closes_at_once`. A restart can look the same, so the last
     idle one stays then, to show whether the server keeps it.
     """
-    server = connections.parent or connections
     while connections.idle:
         upstream = connections.idle[-1]
-        if server.closes_at_once and (upstream.is_kept or connections.idle[0].is_kept):
-            server.closes_at_once = False
         is_too_old = now - upstream.idle_since > SAFE_IDLE_S and upstream.may_close_early
         if is_too_old or now <= connections.unsafe_until:
             upstream.abort()
             return False
-        if server.closes_at_once:
+        if (connections.parent or connections).closes_at_once:
             if len(connections.idle) > 1:
                 upstream.abort()
             return False

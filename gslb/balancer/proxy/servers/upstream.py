@@ -293,8 +293,7 @@ class ServerConnections:
         may_be_gone: The last connect has failed, or the server has since dropped a request. See
             `RELAY_CLOSE_S` in connector.py.
         closes_at_once: The server has closed a connection right after its first response, without
-            saying so, as uWSGI always does. This holds until it is seen to keep one: see
-            `has_safe_idle` in connector.py.
+            saying so, as uWSGI always does. This holds until a sweep sees that it keeps one.
         unsafe_until: When requests that aren't safe to repeat may use idle connections again.
         tls_log_due: The earliest time to log another failed handshake.
     """
@@ -491,15 +490,17 @@ class ServerConnections:
         server, like gunicorn, has a worker waiting for that request, which serves nobody else. For
         those that a peak has left, see SURPLUS_IDLE_S.
         """
-        handshake_s = (self.parent or self).quickest_handshake_s
-        surplus_s = max(SURPLUS_IDLE_S, SURPLUS_IDLE_HANDSHAKES * handshake_s)
+        server = self.parent or self
+        surplus_s = max(SURPLUS_IDLE_S, SURPLUS_IDLE_HANDSHAKES * server.quickest_handshake_s)
         # Check all of them, because their timeouts may differ.
         for upstream in tuple(self.idle):
             is_due = upstream.idle_until < now or (upstream.fresh and self.may_be_synchronous)
             idle_s = now - upstream.idle_since
             is_surplus = self.closes_surplus and idle_s > surplus_s
-            if idle_s > SURPLUS_IDLE_S and upstream.phase == FREE:
-                upstream.is_kept = not upstream.fresh
+            has_lasted = idle_s > SURPLUS_IDLE_S and not upstream.fresh
+            if upstream.phase == FREE and (has_lasted or upstream.is_kept):
+                upstream.is_kept = True
+                server.closes_at_once = False
             # A request may have taken it since the sweep began.
             if is_due and upstream in self.idle:
                 upstream.abort()

@@ -166,7 +166,7 @@ async def test_posts_get_new_connections_once_a_server_closes_right_after_a_resp
     assert len(running.proxy.pools["web"].connections["web-1"].idle) <= 2
 
 
-@pytest.mark.parametrize("proof", ["stays open", "is reused"])
+@pytest.mark.parametrize("proof", ["stays open", "is reused", "is closed as surplus"])
 async def test_posts_reuse_connections_again_when_the_server_keeps_one(start, backend, proof):
     server = await backend()
     running = await start(plan_of(pool_with([server])))
@@ -179,11 +179,16 @@ async def test_posts_reuse_connections_again_when_the_server_keeps_one(start, ba
     assert server.connections == 4
     if proof == "is reused":
         await status_of(running, GET)
-    else:
-        sweep_at(running.proxy, running.proxy.runtime.now + 0.5)
+    sweep_at(running.proxy, running.proxy.runtime.now + 0.25)
+    if proof == "is closed as surplus":
+        await status_of(running, POST)
+    if proof != "is reused":
+        sweep_at(running.proxy, running.proxy.runtime.now + 0.25)
+
+    before = server.connections
     for _ in range(3):
         await status_of(running, POST)
-    assert server.connections == 4
+    assert server.connections == before
 
 
 @pytest.mark.parametrize(("requests", "idle_s"), [(2, 0), (1, 2)])

@@ -39,7 +39,7 @@ class Server:
         reload: The signal that reloads the application.
         stop: The signal for a graceful stop.
         has_event_loop: One slow request occupies all of it.
-        closes_unannounced: It closes after each response without saying so. The peers are
+        closes_unannounced: It closes after each response without saying so. All balancers are
             configured not to reuse its connections.
     """
 
@@ -148,6 +148,8 @@ def gslb(folder: Path, server: Server, ports: Sequence[int]) -> contextlib.Abstr
         "servers": [{"host": HOST, "port": port} for port in ports],
         "health": {"type": "http", "path": "/", "host": SERVICE},
     }
+    if server.closes_unannounced:
+        pool["connections"] = {"idle": 0}
     return single_region(folder, [SERVICE], GSLB_WORKERS, {"pools": {"web": pool}})
 
 
