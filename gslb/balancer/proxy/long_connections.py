@@ -89,10 +89,12 @@ class LongConnections:
         leaves_last = connection.phase == TUNNEL and not connection.tunnel.is_websocket
         unit = 0.0 if leaves_last else connection.handler.session_unit()
         numbers_since_turn = [last for share, last in self._drain_steps.items() if share <= unit]
-        has_turn_come = bool(numbers_since_turn)
-        # One that began after its turn has nowhere else to go, and would only come back.
-        began_before_turn = has_turn_come and connection.request.number <= min(numbers_since_turn)
-        return began_before_turn and self._failover.has_other
+        if not numbers_since_turn or not self._failover.has_other:
+            return False
+        # One that began after its turn has nowhere else to go, and would only come back, unless we
+        # have kept its client here.
+        began_before_turn = connection.request.number <= min(numbers_since_turn)
+        return began_before_turn or self._failover.began_in_goaway_delay(connection)
 
     # Its events
 

@@ -7,6 +7,9 @@ region's. If each new connection got GOAWAY, most requests would fail until that
 So such a connection stays, and its requests are forwarded, until its client would get another address.
 A client that returns all the same gets the time again. gRPC clients and other nodes expect GOAWAY, and
 get it at once, like every client whose requests are redirected or fail here.
+
+The DNS step of a drill is shorter than the delay, and has to see clients arrive elsewhere. So there,
+the connections from before the step wait only for the TTL.
 """
 
 from __future__ import annotations
@@ -25,16 +28,38 @@ class GoawayDelay:
     def __init__(self) -> None:
         self._drains = False
         self._held_for = frozenset[str]()
-        self._ends_at = 0.0  # for the connections that are older than the drain or the hold
+        self._is_drill = False
+        self._began_at = 0.0
+        self._ttl_s = 0.0
 
     def follow(self, regions: KnownRegions, held_for: frozenset[str], now: float) -> None:
         """Begin the delay if the region begins to drain, or to forward one more held service."""
         if (regions.is_draining and not self._drains) or held_for - self._held_for:
-            ttl_s = regions.plan.ttls_by_region().get(regions.here, 0.0)
-            self._ends_at = now + max(DELAY_S, ttl_s + CLIENT_CACHE_S)
+            self._began_at = now
+            self._ttl_s = regions.plan.ttls_by_region().get(regions.here, 0.0)
         self._drains, self._held_for = regions.is_draining, held_for
+        drill = regions.status.drill
+        self._is_drill = drill is not None and drill.changes_dns and drill.region == regions.here
+
+    @property
+    def _ends_at(self) -> float:
+        """When every client that follows DNS would get another address."""
+        return self._began_at + max(DELAY_S, self._ttl_s + CLIENT_CACHE_S)
+
+    def _due_at(self, connection: ClientSide) -> float:
+        if self._is_drill and connection.opened_at < self._began_at:
+            return self._began_at + self._ttl_s
+        return max(self._ends_at, connection.opened_at + DELAY_S)
 
     def applies_to(self, connection: ClientSide, now: float) -> bool:
         """Whether this is a stream of an HTTP/2 connection whose GOAWAY isn't due yet."""
-        is_due = now >= max(self._ends_at, connection.opened_at + DELAY_S)
-        return not is_due and connection.is_harmed_by_goaway
+        return now < self._due_at(connection) and connection.is_harmed_by_goaway
+
+    def has_attracted(self, connection: ClientSide, now: float) -> bool:
+        """Whether the delay is over, and the request is here only because of it.
+
+        A client that connects even later ignores DNS, and would only come back.
+        """
+        began_in_delay = connection.request.started < self._due_at(connection) <= now
+        may_follow_dns = connection.opened_at < self._ends_at
+        return began_in_delay and may_follow_dns and connection.is_harmed_by_goaway

@@ -192,6 +192,11 @@ class RegionFailover:
             return False
         return self.has_reachable_other or not self.has_other  # without one, it is served here
 
+    def began_in_goaway_delay(self, connection: ClientSide) -> bool:
+        """See `GoawayDelay.has_attracted`."""
+        is_delayed = self.regions.rule.mode == "proxy"
+        return is_delayed and self._goaway_delay.has_attracted(connection, self._runtime.clock())
+
     # Questions about a request
 
     def leader_service(self, exchange: HttpExchange) -> str | None:

@@ -8,6 +8,7 @@ import contextlib
 import pytest
 
 from gslb.model import RegionStatus, State
+from gslb.model.drills import DrillStep
 from tests.integration.balancer.proxy.frontdoor_cluster import NAMES, WWW
 from tests.integration.balancer.proxy.grpc_cluster import GrpcCluster
 from tests.support.clocks.async_wait import until
@@ -120,6 +121,24 @@ async def test_an_earlier_drain_or_hold_does_not_use_up_the_minute(regions, befo
     assert not client.goaway
 
 
+async def test_a_drill_waits_only_for_the_ttl_but_spares_a_client_that_returns(regions):
+    """Its DNS step lasts 40 s, and must show that clients arrive elsewhere."""
+    await regions.begin()
+    client = await regions.client()
+    await regions.advance(1)
+    regions.region_sees("eu", drill=DrillStep("1" * 16, "eu", 100, changes_dns=True), **DRAIN)
+    await regions.advance(9)
+    assert await post(client) == "ap"
+    assert not client.goaway
+    await regions.advance(1)
+    await until(lambda: client.goaway)
+
+    returned = await regions.client()
+    assert await post(returned) == "ap"
+    await regions.advance(30)
+    assert not returned.goaway
+
+
 async def test_a_drained_region_that_still_serves_its_clients_waits_too(regions):
     await regions.begin()
     regions.region_sees("eu", **DRAIN | ALONE)
@@ -179,19 +198,49 @@ async def test_a_node_that_stops_or_is_withdrawn_sends_goaway_at_once(regions, s
     await until(lambda: client.goaway)
 
 
-async def test_an_event_stream_that_is_moved_does_not_return_on_its_old_connection(regions):
-    async def send_events(_backend, reader, writer):
-        await read_head(reader)
-        writer.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n\n")
-        await reader.read()
+async def send_events(_backend, reader, writer):
+    await read_head(reader)
+    writer.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n\n")
+    await reader.read()
 
-    await regions.begin(handlers={"eu": send_events})
-    client = await regions.client()
+
+async def subscribe(client):
     stream = client.request(host=WWW, scheme="http")
     await until(lambda: client.replies[stream].body)
+    return client.replies[stream]
+
+
+def has_ended(reply):
+    return reply.ended or reply.reset is not None
+
+
+async def test_an_event_stream_that_is_moved_does_not_return_on_its_old_connection(regions):
+    await regions.begin(handlers={"eu": send_events})
+    client = await regions.client()
+    events = await subscribe(client)
     regions.region_sees("eu", **FORCE_DOWN)
     await regions.advance(9)
     assert not client.goaway
     await regions.advance(11)
-    await client.reply(stream)
+    await until(lambda: has_ended(events))
     assert client.goaway
+
+
+@pytest.mark.parametrize(("connects_after_s", "moves"), [(0, True), (61, False)])
+async def test_a_stream_from_the_delay_moves_after_it_but_only_once(
+    regions, connects_after_s, moves
+):
+    await regions.begin(handlers={"ap": send_events}, balancer={"timeouts": {"idle": "1h"}})
+    regions.region_sees("eu", **FORCE_DOWN)
+    await regions.advance(1 + connects_after_s)
+    client = await regions.client()
+    await regions.advance(35)
+    events = await subscribe(client)
+    await regions.advance(24)
+    assert not has_ended(events)
+    await regions.advance(1)
+    await regions.advance(10)
+    if moves:
+        await until(lambda: has_ended(events))
+    await regions.advance(20)
+    assert has_ended(events) == moves
