@@ -24,7 +24,7 @@ from tests.simulation.processes import Process, clock
 from tests.simulation.programs import CONTENT_LENGTH, HTTP_PORT, LOGIN_COOKIE, LOGIN_PATH
 from tests.simulation.scenario import WARM_UP_S
 from tests.simulation.topology import LOCATIONS
-from tests.simulation.trace import NEAREST, WRITE_FIELD, Request
+from tests.simulation.trace import APOLOGY_FIELD, NEAREST, WRITE_FIELD, Request
 
 PATIENCE_S = 5.0
 DNS_TIMEOUT_S = 1.0
@@ -254,7 +254,7 @@ class _Client:
         self._idle.append(connection)
         if self._crowd.keeps_cookies or self._crowd.has_logins:
             self._cookies |= {c.partition("=")[0]: c for c in SET_COOKIE.findall(head)}
-        return head.split(maxsplit=2)[1], body
+        return "apology" if APOLOGY_FIELD in head else head.split(maxsplit=2)[1], body
 
     async def _connection(self, addresses: tuple[str, ...]) -> _Connection:
         return self._take_idle(addresses) or await self._connect(addresses)

@@ -166,8 +166,9 @@ def _configure(scenario: Disturbance, cluster: Cluster) -> None:
     file.set("services", {NEAREST: service})
     for region in cluster.topology.regions:
         _configure_region(scenario, cluster.file(f"{region}.yaml"))
+    usual = Behaviour(scenario.usual_s, scenario.usual_check_s, share=scenario.usual_share)
     for name in cluster.topology.servers:
-        website = cluster.add(name, partial(Website, behaviour=Behaviour(scenario.usual_s)))
+        website = cluster.add(name, partial(Website, behaviour=usual))
         website.streams = scenario.streams or scenario.fault is Fault.STALL
         website.flows_s = scenario.flows_s
         website.downloads = scenario.downloads
@@ -192,6 +193,8 @@ def _configure_region(scenario: Disturbance, file: ConfigFile) -> None:
         pool["sticky"] = {"by": "cookie"}
     for server in pool["servers"] if scenario.max_connections else ():
         server["max_connections"] = scenario.max_connections
+    for server in pool["servers"][scenario.servers - scenario.backups :]:
+        server["priority"] = 1
     if scenario.concurrency:
         balancer["limits"] = {"work": {"concurrency": scenario.concurrency}}
         route["limits"] = ["work"]
@@ -216,13 +219,18 @@ def _behaviour(scenario: Disturbance, fault: Fault) -> Behaviour:
     now = replace(
         usual,
         share=scenario.share,
+        queue_max=scenario.queue_max,
+        queue_s=scenario.queue_s,
+        apologises=scenario.apologises,
         search_s=math.inf,
         page_errors=scenario.page_errors,
         check_errors=scenario.check_errors,
         **changes[fault],
     )
     if scenario.check_s is not None:
-        return replace(now, check_s=scenario.check_s, check_status=now.status)
+        return replace(
+            now, check_s=scenario.check_s, check_status=scenario.check_status or now.status
+        )
     if scenario.check is Check.DEEP:
         return replace(now, check_s=now.page_s, check_status=now.status)
     return now

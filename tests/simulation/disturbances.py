@@ -145,10 +145,12 @@ class Disturbance:
         for_s: How long the fault lasts; `inf` means that it never ends.
         page_s: How long a page takes during SLOW or LATE_ERRORS.
         check_s: The same for the health check, if that isn't as long as for a page.
+        check_status: That of the health check, if it isn't that of a page.
         check_errors: The share of the checks that end with 503.
         file_s: How long a static file takes during a fault of the application.
         share: That of the pages which the fault hits. The others are quick, and succeed.
-        workers: Those of each server during the fault: see Behaviour.
+        workers: Those of each server during the fault: see Behaviour, also for `queue_max`,
+            `queue_s` and `apologises`.
         hit: How many of the servers the last fault hits, if not all.
         blip_s: How long before the fault a single check of each server fails.
         early: Whether the fault begins with the first users, as soon as the nodes have started.
@@ -164,8 +166,11 @@ class Disturbance:
         max_connections: That of each server.
         concurrency: The limit of the route.
         canary: Whether the first server is in a pool of its own, which gets half of the requests.
+        backups: So many of a region's `servers`, the last ones, have a lower priority.
         control: Whether gslb does nothing, because the pools have no checks and no spillover.
         usual_s: How long a page takes without the fault.
+        usual_share: The share of the pages that take that long. The others are quick.
+        usual_check_s: How long the health check takes without the fault.
         page_errors: The share of the pages that end with 500 during the fault, for other reasons.
         streams: As in a Website, like `flows_s`, `downloads`, `part_s` and `poll_s`.
         networks: Those of the users.
@@ -195,10 +200,14 @@ class Disturbance:
     for_s: float
     page_s: float = 3.0
     check_s: float | None = None
+    check_status: int = 0
     check_errors: float = 0.0
     file_s: float = QUICK_S
     share: float = 1.0
     workers: int = 0
+    queue_max: float = math.inf
+    queue_s: float = math.inf
+    apologises: bool = False
     hit: int = 0
     blip_s: float = 0.0
     early: bool = False
@@ -216,8 +225,11 @@ class Disturbance:
     max_connections: int = 0
     concurrency: int = 0
     canary: bool = False
+    backups: int = 0
     control: bool = False
     usual_s: float = COST_S
+    usual_share: float = 1.0
+    usual_check_s: float = QUICK_S
     page_errors: float = 0.0
     streams: bool = False
     flows_s: float = 0.0
@@ -285,10 +297,12 @@ class Disturbance:
         """Whether nearly all pages would be answered if gslb did nothing. `control` tests that."""
         if self.death or self.event or self.page_errors:
             return False
+        if min(self.queue_max, self.queue_s) < math.inf:
+            return False
         if self.fault is not Fault.SLOW:
             return self.fault in LATE_STARTS
         work_s = self.pages * self.page_s + self.static * self.file_s  # in each second
-        load = work_s / (self.workers * self.servers) if self.workers else 0.0
+        load = work_s / (self.workers * (self.servers - self.backups)) if self.workers else 0.0
         return (1 + JITTER) * self.page_s + max(0.0, load - 1) * self.for_s < self.patience_s
 
     @property

@@ -40,6 +40,7 @@ class Verdict(StrEnum):
     MOVE = "move"  # within the limit, failing servers are down, users move and new pages work
     SPILL = "spill"  # the checks pass, but users move, and 90 % of the pages work after the limit
     EJECT = "eject"  # like MOVE for the first server, but nobody leaves the region
+    AVOID = "avoid"  # the same, although that server's pages are only slow
     SHED = "shed"  # the servers work, so they stay up, but spillover may move users
     KEEP = "keep"  # nobody loses a login
     SWITCH = "switch"  # users move, and only one region executes writes at a time (promise 2)
@@ -200,6 +201,7 @@ def mistakes(row: Situation, trace: Trace) -> list[str]:
         Verdict.MOVE: [go_down, move, recover],
         Verdict.SPILL: [stay_up, move, spill],
         Verdict.EJECT: [go_down, stay, recover],
+        Verdict.AVOID: [go_down, stay, work],
         Verdict.SHED: [stay_up],
         Verdict.KEEP: [work, ("nobody loses a login", not result.lost_logins)],
         Verdict.SWITCH: [work, move],
@@ -233,5 +235,6 @@ def answered_share(control: Disturbance, trace: Trace) -> float:
 
 def is_expected(row: Situation, share: float) -> bool:
     """Whether the verdict of a row follows from the `answered_share` of its control."""
-    low, high = {Verdict.STAY: (0.95, 1), Verdict.EJECT: (0.5, 0.8)}.get(row.verdict, (0, 0.5))
+    shares = {Verdict.STAY: (0.95, 1), Verdict.AVOID: (0.95, 1), Verdict.EJECT: (0.5, 0.8)}
+    low, high = shares.get(row.verdict, (0, 0.5))
     return low <= share <= high

@@ -24,6 +24,7 @@ IN_VIRGINIA = "blog.apps.example.com"
 FIRST_LEADER = "virginia"
 FENCED_CLIENT = "berlin"
 FENCE_REGION = "virginia"
+APOLOGY_FIELD = "X-Apology"  # stands for an error in the body of a 200, which only the client sees
 WRITE_FIELD = "X-Write"  # the header with the number of a write
 CLIENT_SUBNETS = {"berlin": "141.20.0.0/24", "new-york": "128.112.0.0/24"}
 
@@ -55,7 +56,8 @@ class Request:
         by_dns: The region to which DNS has sent it; "" without an answer.
         served_by: The region of the server that has responded, with any status; or "".
         result: The status, or "timeout", "refused", "reset" or "no address". It is "sent" if the
-            client has closed its connection without waiting for a response.
+            client has closed its connection without waiting for a response, and "apology" for a 200
+            with APOLOGY_FIELD.
         is_measured: As in its Crowd.
         write: The number of a POST, which is unique in the run; else 0.
         sent_s: When the client sent its last byte, if it had a connection.

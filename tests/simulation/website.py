@@ -6,10 +6,11 @@ import asyncio
 import math
 import random
 from collections import deque
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from tests.simulation.processes import Host
+from tests.simulation.processes import Host, clock
 from tests.simulation.programs import POLL_PATH, POLL_S, Server
+from tests.simulation.trace import APOLOGY_FIELD
 
 STATIC_PATH = "/static/site.css"
 SEARCH_PATH = "/search"
@@ -31,6 +32,9 @@ class Behaviour:
         status: That of the pages.
         workers: Pages, files and checks wait in one queue for these, even if their clients have
             left. 0 means that there are always enough.
+        queue_max: While so many wait for a worker, further requests and checks get 503 at once.
+        queue_s: Those that have waited longer than this get 503 when it is their turn.
+        apologises: Whether a page that fails has the status 200, as with GraphQL.
         stalls: Whether pages end after their head.
         relay: What a local proxy does while the application behind it is gone: "close" accepts
             connections and closes them, as docker-proxy does, and "502" responds, as nginx does.
@@ -46,6 +50,9 @@ class Behaviour:
     status: int = 200
     check_status: int = 200
     workers: int = 0
+    queue_max: float = math.inf
+    queue_s: float = math.inf
+    apologises: bool = False
     stalls: bool = False
     relay: str = ""
     check_errors: float = 0.0
@@ -56,6 +63,7 @@ class Behaviour:
 class _Request:
     path: str
     transport: asyncio.Transport
+    at_s: float
     has_head: bool = False  # the head of its response has been sent
 
 
@@ -117,8 +125,10 @@ class Website(Server):
         elif path == EVENTS_PATH:
             self._send_head(transport, "Content-Type: text/event-stream\r\n")
             self._send_body(transport, EVENT_S * self._chance.randint(3, 8), EVENT_S)
+        elif len(self._queue) >= self.behaviour.queue_max:
+            self._respond(transport, 503)
         elif not path.endswith(HEAVY_QUERY):
-            self._enqueue(head, _Request(path, transport))
+            self._enqueue(head, _Request(path, transport, clock.elapsed_s))
 
     def _enqueue(self, head: str, request: _Request) -> None:
         # A login is looked up in the database, so it fails and hangs like a page.
@@ -137,7 +147,9 @@ class Website(Server):
     def _begin(self, request: _Request) -> None:
         now, transport = self.behaviour, request.transport
         status, flows_s = 200, 0.0
-        if request.path in self.statuses:
+        if clock.elapsed_s - request.at_s > now.queue_s:
+            took_s, status = 0.0, 503
+        elif request.path in self.statuses:
             took_s, status = now.check_s, 500 if self.failing_checks else now.check_status
             self.failing_checks = max(0, self.failing_checks - 1)
             if now.check_errors and self._chance.random() < now.check_errors:
@@ -154,7 +166,7 @@ class Website(Server):
                 status = 500
             if self.streams and status == 200 and not request.has_head:
                 self._send_head(transport)
-                request = _Request(request.path, transport, has_head=True)
+                request = replace(request, has_head=True)
             if now.stalls:
                 self._busy_workers -= 1
                 return
@@ -169,6 +181,8 @@ class Website(Server):
             if not request.has_head:
                 self._send_head(request.transport)
             self._send_body(request.transport, flows_s, self.part_s)
+        elif status != 200 and self.behaviour.apologises and request.path not in self.statuses:
+            self._respond(request.transport, 200, fields=f"{APOLOGY_FIELD}: {status}\r\n")
         else:
             self._respond(request.transport, status)
         self._busy_workers -= 1

@@ -22,6 +22,13 @@ from tests.simulation.situations_page import PAGE, agree, cells_of, published, r
 
 # `make check` plays these: one row in each direction for each rule.
 RULES = {"db": 19, "stream": 19, "install": 36}
+# CI leaves these out, because they only vary other rows. `make situations` plays them.
+VARIANTS = {
+    *("too-slow-off", "one-of-2-slow-busy", "one-of-3-after-8s"),
+    *("check-12s", "check-triple", "check-stuck", "check-stuck-slow", "check-gives-up-soon"),
+    *("peak-2", "peak-3", "peak-sudden", "peak-hasty-2", "peak-then-hang"),
+    *("db-after-8s", "db-slow-pass", "db-slow-pass-off", "db-200-soon", "db-200-after-slow"),
+}
 
 
 def played(new_cluster, scenario):
@@ -29,7 +36,8 @@ def played(new_cluster, scenario):
 
 
 def with_marks(name):
-    return pytest.param(name, marks=[pytest.mark.rule(RULES[name])] if name in RULES else [])
+    marks = [pytest.mark.rule(RULES[name])] if name in RULES else []
+    return pytest.param(name, marks=marks + [pytest.mark.long] * (name in VARIANTS))
 
 
 @pytest.mark.parametrize("name", [*map(with_marks, SITUATIONS)])
@@ -53,6 +61,10 @@ def test_a_verdict_follows_from_what_users_get_if_gslb_does_nothing(new_cluster,
     row = SITUATIONS[name]
     control = control_of(row)
     assert is_expected(row, answered_share(control, played(new_cluster, control)))
+
+
+def test_each_marked_row_exists():
+    assert {*RULES, *VARIANTS} <= SITUATIONS.keys()
 
 
 def test_the_page_has_all_rows_and_their_sentences():
