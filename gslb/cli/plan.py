@@ -184,6 +184,8 @@ def _load(directory: Path, environment: Mapping[str, str] | None) -> _Loaded:
     try:
         config = load_texts(keys=KeyChecks(None, time.time(), files=False), strict=True)
     except ConfigError as error:
+        if error.usable is None:
+            raise
         problems = error.problems
         config = load_texts()
     path = config.geo.database

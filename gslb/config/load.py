@@ -95,7 +95,7 @@ def read_text(path: Path, size_max: int) -> str:
     except OSError as error:
         raise ValueError(f"can't read {path}: {error.strerror}") from error
     if len(data) > size_max:
-        raise ValueError(f"{path} is longer than {size_max} bytes")
+        raise ValueError(f"{path} is longer than {size_max:,} bytes")
     try:
         return data.decode()
     except UnicodeDecodeError:
@@ -131,6 +131,8 @@ def load(
     """
     texts = texts or ConfigTexts(directory)
     read_files = _read_documents(directory, texts)
+    if strict and (oversized := [one for one in read_files.values() if one.is_oversized]):
+        raise ConfigError([problem for one in oversized for problem in one.tolerated])
     folder = ConfigFolder(directory.absolute(), environment, texts)
     main = _validate_document(read_files.pop(MAIN_FILE), ClusterFile, folder)
     regions = [_validate_document(document, RegionFile, folder) for document in read_files.values()]

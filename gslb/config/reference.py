@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
 
-from annotated_types import Ge, Le
+from annotated_types import Ge, Le, MaxLen
 from pydantic.fields import FieldInfo
 
 from gslb.config.schema.alerts import RulesSection
@@ -178,10 +178,21 @@ def _find_mark(marks: Iterable[Any], kind: type[T]) -> T | None:
 
 
 def _describe_type(annotation: Any, marks: list[Any]) -> str:
-    """Describe in words which values a type accepts."""
+    """Describe in words which values a type accepts, and how long they may be."""
     while get_origin(annotation) is Annotated:
         annotation, *more = get_args(annotation)
         marks = [*more, *marks]
+    text = _describe_values(annotation, marks)
+    limit = _find_mark(marks, MaxLen)
+    if limit is None or get_origin(annotation) in {Union, UnionType}:
+        return text
+    at_most = f"(at most {limit.max_length:,}{' characters' if annotation is str else ''})"
+    if container := re.match(r"list|mappings?", text):  # its items may have a limit, too
+        return f"{container[0]} {at_most}{text[container.end() :]}"
+    return f"{text} {at_most}"
+
+
+def _describe_values(annotation: Any, marks: list[Any]) -> str:
     hint = next((mark.text for mark in marks if isinstance(mark, Hint) and mark.text), None)
     if hint:
         return hint

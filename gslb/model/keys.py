@@ -38,6 +38,12 @@ def refusal(text: str, remedy: str = "") -> PydanticCustomError:
     return PydanticCustomError(ERROR, "{text}", {"text": text, "remedy": remedy})
 
 
+def check_length(text: str, limit: int) -> None:
+    """Reject a text that has more than ``limit`` characters, without quoting it."""
+    if len(text) > limit:
+        raise refusal("is too long", f"at most {limit:,} characters")
+
+
 def fitting(matches: Callable[[str], object], complaint: str, remedy: str) -> AfterValidator:
     """Create a validator that rejects a text that doesn't match, with "'text' COMPLAINT"."""
 

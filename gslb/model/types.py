@@ -28,7 +28,7 @@ from pydantic import (
 from pydantic_core import PydanticCustomError
 
 from gslb.errors import SECRET_PERMISSIONS, RedisUrlError
-from gslb.model.keys import FromText, Hint, TextLike, WrittenAs, fitting, refusal
+from gslb.model.keys import FromText, Hint, TextLike, WrittenAs, check_length, fitting, refusal
 from gslb.model.redis_url import parse_redis_url
 from gslb.model.units import (
     Duration,
@@ -102,17 +102,19 @@ SoaTime = Annotated[Duration, DurationRange("1s", "60d", whole=True)]
 def host_name(text: str) -> str:
     """Normalize a DNS name to lower case without a trailing dot (RFC 1123 §2.1, RFC 8552)."""
     name = text.lower().removesuffix(".")
+    check_length(name, HOST_NAME_MAX)
     if not name.isascii():
         try:
             remedy = f"write it in its ASCII form: {name.encode('idna').decode()}"
         except UnicodeError:
             remedy = "write it in its ASCII form, which begins with xn--"
         raise refusal(f"{text!r} has letters that DNS does not allow", remedy)
-    if (
-        not name
-        or len(name) > HOST_NAME_MAX
-        or not all(_LABEL.fullmatch(label) for label in name.split("."))
-    ):
+    labels = name.split(".")
+    if max(map(len, labels)) > NAME_MAX:
+        raise refusal(
+            f"{text!r} is not a DNS name", f"write at most {NAME_MAX} characters between two dots"
+        )
+    if not all(map(_LABEL.fullmatch, labels)):
         raise refusal(
             f"{text!r} is not a DNS name",
             "write letters, digits and '-' with dots, such as www.example.com",
@@ -329,6 +331,7 @@ RegionFailback = Annotated[
 
 def url(text: str) -> str:
     """Normalize a URL that consists of a scheme, a host and an optional port."""
+    check_length(text, URL_MAX)
     remedy = (
         "write http:// or https://, a host and perhaps a port, such as http://eu.example.com or "
         "http://192.0.2.1:8080"
@@ -340,7 +343,7 @@ def url(text: str) -> str:
         raise refusal(f"{text!r} is not a URL", remedy) from None
     scheme = parts.scheme.lower()
     host = parts.hostname or ""
-    if scheme not in {"http", "https"} or not host or len(text) > URL_MAX:
+    if scheme not in {"http", "https"} or not host:
         raise refusal(f"{text!r} is not an http or https URL", remedy)
     if (
         parts.username is not None
@@ -388,14 +391,10 @@ def _url_pattern(text: str) -> str:
 
 def _http_url(text: str) -> str:
     """Validate a URL with any credentials, path and query."""
+    check_length(text, URL_MAX)
     try:
         parts = urlsplit(text)
-        is_valid = (
-            parts.scheme in {"http", "https"}
-            and bool(parts.hostname)
-            and parts.port != 0
-            and len(text) <= URL_MAX
-        )
+        is_valid = parts.scheme in {"http", "https"} and bool(parts.hostname) and parts.port != 0
     except ValueError:
         is_valid = False
     if not is_valid or parts.fragment or not text.isascii() or not text.isprintable():
@@ -422,8 +421,7 @@ def check_authorization(urls: Iterable[str], token: str | None) -> None:
 
 
 def _redis_url(text: str) -> str:
-    if len(text) > URL_MAX:
-        raise refusal("this URL is too long", f"the limit is {URL_MAX} characters")
+    check_length(text, URL_MAX)
     try:
         parse_redis_url(text)
     except RedisUrlError as error:
@@ -438,7 +436,8 @@ def context_of(info: ValidationInfo) -> ValidationContext:
 
 def path(text: str, info: ValidationInfo) -> str:
     """Make a path absolute, resolving it relative to the configuration directory."""
-    if not text or len(text) > PATH_MAX or "\0" in text:
+    check_length(text, PATH_MAX)
+    if not text or "\0" in text:
         raise refusal("this is not a path", "write a path, absolute or relative to this directory")
     return str(context_of(info).resolve(text))
 

@@ -135,7 +135,8 @@ def _explain_type(
         case "too_short" | "string_too_short":
             return "is empty", "write at least one"
         case "too_long" | "string_too_long":
-            return "is too long", f"at most {context['max_length']:,}"
+            unit = "characters" if isinstance(value, str) else "entries"
+            return "is too long", f"at most {context['max_length']:,} {unit}"
         case _:
             return f"{shown}: {error['msg']}", ""
 

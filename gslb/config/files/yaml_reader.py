@@ -13,7 +13,7 @@ import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any
+from typing import Any, NamedTuple
 
 from ruamel.yaml import YAML
 from ruamel.yaml.error import MarkedYAMLError, YAMLError
@@ -35,12 +35,16 @@ from gslb.config.yaml_tree import YamlMapping, YamlSequence
 from gslb.errors import ConfigProblem
 
 FILE_BYTES_MAX = 8 << 20
-# An alias counts towards this limit with all of its values.
+# An alias counts towards these four limits as if its value were written out.
 VALUES_MAX = 1_000_000
 DEPTH_MAX = 24
+TEXT_BYTES_MAX = 32 << 20
+TOLERATED_TEXT_BYTES_MAX = 256 << 20  # a node needs more than 1 GB to load this much
+KEY_MAX = 1024  # characters, as for an implicit key in YAML
 INTEGER_DIGITS_MAX = 19
 # At most this many problems are reported for one file.
 PROBLEMS_MAX = 100
+MESSAGE_MAX = 1000  # characters
 
 _INTEGER = re.compile(r"[-+]?[0-9]+|0o[0-7]+|0x[0-9a-fA-F]+").fullmatch
 _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?").fullmatch
@@ -78,6 +82,7 @@ class Document:
         invalid_paths: The paths of the values that the schema rejected.
         tolerated: The errors with which a node still loads the file: see `tolerate`.
         empty_keys: The line and the name of each key that has nothing after it, not even `null`.
+        is_oversized: Whether its aliases make it so long that validating it takes much memory.
     """
 
     file: str
@@ -86,6 +91,7 @@ class Document:
     invalid_paths: list[tuple[str | int, ...]] = field(default_factory=list)
     tolerated: list[ConfigProblem] = field(default_factory=list)
     empty_keys: set[tuple[int, str]] = field(default_factory=set)
+    is_oversized: bool = False
 
     def add(
         self, line: int, message: str, remedy: str = "", path: tuple[str | int, ...] = ()
@@ -122,6 +128,8 @@ class Document:
         if len(problems) < PROBLEMS_MAX:
             # Many messages quote the invalid value, and they end up in logs and alerts.
             message, remedy = _without_credentials(message), _without_credentials(remedy)
+            if len(message) > MESSAGE_MAX:
+                message = f"{message[: MESSAGE_MAX // 2]}…{message[-MESSAGE_MAX // 2 :]}"
             problems.append(ConfigProblem(self.file, line, dotted(path), message, remedy))
         elif len(problems) == PROBLEMS_MAX:
             message = f"there are more than {PROBLEMS_MAX} errors in this file"
@@ -209,7 +217,7 @@ def read(file: str, data: bytes) -> Document:
         try:
             tree = _Builder(document, _default_events(text)).document()
         except (YAMLError, ValueError):
-            document.problems.clear()
+            document = Document(file, YamlMapping(1))
             tree = _Builder(document, _pure_events(text)).document()
     except _FatalError as error:
         document.add(error.line, error.message, error.remedy)
@@ -307,15 +315,25 @@ def _remedy_for(reason: str) -> str:
     return "check the indentation, quotes and brackets here and just above"
 
 
+class _Anchor(NamedTuple):
+    """A value with an anchor, and what each alias of it adds to the file."""
+
+    value: Any
+    values: int
+    text_bytes: int
+    levels: int
+
+
 class _Builder:
-    """Builds values from parser events, and stops at the limits on their depth and number."""
+    """Builds values from parser events, and stops at the limits on their depth, number and size."""
 
     def __init__(self, document: Document, events: Iterator[Event]) -> None:
         self._document = document
         self._events = events
-        # This maps each anchor to its value, and to the number of values that it contains.
-        self._anchors: dict[str, tuple[Any, int]] = {}
+        self._anchors: dict[str, _Anchor] = {}
         self._value_count = 0
+        self._text_bytes = 0
+        self._deepest = 0  # the deepest level in the value that is being built
 
     def document(self) -> Any:
         """Return the value of the file's only YAML document."""
@@ -342,11 +360,18 @@ class _Builder:
                 remedy = f"quote text that starts with *, or write the &{event.anchor} first"
                 raise _FatalError(line, f"*{event.anchor} is not defined", remedy)
 
-            value, size = self._anchors[event.anchor]
-            self._count_values(size, line)
-            return value
+            target = self._anchors[event.anchor]
+            self._count_values(target.values, line)
+            self._count_text(target.text_bytes, line)
+            self._reach(depth + target.levels, line)
+            return target.value
 
-        before = self._value_count
+        values_before, bytes_before, deepest_before = (
+            self._value_count,
+            self._text_bytes,
+            self._deepest,
+        )
+        self._deepest = depth
         tag = getattr(event, "tag", None)
         if tag not in {None, "!"}:
             self._document.add(
@@ -357,21 +382,39 @@ class _Builder:
 
         if isinstance(event, ScalarEvent):
             value = self._build_scalar(event, line)
-        elif depth >= DEPTH_MAX:
-            raise _FatalError(
-                line,
-                f"more than {DEPTH_MAX} levels deep",
-                "no setting is nested that deeply",
-            )
-        elif isinstance(event, MappingStartEvent):
-            value = self._build_mapping(line, depth)
         else:
-            value = self._build_sequence(depth)
+            self._reach(depth + 1, line)
+            is_mapping = isinstance(event, MappingStartEvent)
+            value = self._build_mapping(line, depth) if is_mapping else self._build_sequence(depth)
 
         anchor = getattr(event, "anchor", None)
         if anchor is not None:
-            self._anchors[anchor] = (value, self._value_count - before)
+            self._anchors[anchor] = _Anchor(
+                value,
+                self._value_count - values_before,
+                self._text_bytes - bytes_before,
+                self._deepest - depth,
+            )
+        self._deepest = max(self._deepest, deepest_before)
         return value
+
+    def _reach(self, depth: int, line: int) -> None:
+        if depth > DEPTH_MAX:
+            remedy = "no setting is nested that deeply"
+            raise _FatalError(line, f"more than {DEPTH_MAX} levels deep", remedy)
+        self._deepest = max(self._deepest, depth)
+
+    def _count_text(self, size: int, line: int) -> None:
+        self._text_bytes += size
+        if self._text_bytes <= TEXT_BYTES_MAX:
+            return
+        message = "with its aliases, the file has more than {} MiB"
+        remedy = "an alias counts with all its text: use fewer"
+        if self._text_bytes > TOLERATED_TEXT_BYTES_MAX:
+            raise _FatalError(line, message.format(TOLERATED_TEXT_BYTES_MAX >> 20), remedy)
+        if not self._document.is_oversized:
+            self._document.is_oversized = True
+            self._document.tolerate((), message.format(TEXT_BYTES_MAX >> 20), remedy, line)
 
     def _count_values(self, values: int, line: int) -> None:
         self._value_count += values
@@ -393,7 +436,11 @@ class _Builder:
                 raise _FatalError(
                     key_line, "a key is not plain text", "quote keys that start with [, { or *"
                 )
-            key = self._without_surrogates(event.value, key_line)
+            if len(event.value) > KEY_MAX:
+                raise _FatalError(
+                    key_line, f"a key is longer than {KEY_MAX:,} characters", "shorten it"
+                )
+            key = self._text_of(event, key_line)
             value_event = next(self._events)
             value = self._build_value(value_event, depth + 1)
             if value is None and isinstance(value_event, ScalarEvent) and not value_event.value:
@@ -418,6 +465,12 @@ class _Builder:
             items.append(self._build_value(event, depth + 1))
         return items
 
+    def _text_of(self, event: ScalarEvent, line: int) -> str:
+        """Return the text of a key or a value, and count it."""
+        text = self._without_surrogates(event.value, line)
+        self._count_text(len(text.encode()), line)
+        return text
+
     def _without_surrogates(self, text: str, line: int) -> str:
         r"""Return the text without lone surrogates like ``"\ud800"``, which are reported."""
         if text.isascii():
@@ -432,7 +485,7 @@ class _Builder:
         return whole
 
     def _build_scalar(self, event: ScalarEvent, line: int) -> Any:
-        text = self._without_surrogates(event.value, line)
+        text = self._text_of(event, line)
 
         # A quoted scalar or a block scalar is always text.
         if event.style:
@@ -442,7 +495,8 @@ class _Builder:
             return _KEYWORDS[text]
         if _INTEGER(text):
             if len(text) > INTEGER_DIGITS_MAX:
-                self._document.add(line, "this number is too long", "quote it if it is text")
+                remedy = f"write at most {INTEGER_DIGITS_MAX} digits, or quote it if it is text"
+                self._document.add(line, "this number is too long", remedy)
                 return 0
             return int(text, 0) if text[:2] in {"0x", "0o"} else int(text)
         if _FLOAT(text):

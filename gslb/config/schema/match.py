@@ -15,7 +15,7 @@ from gslb.balancer.routing.normal_path import normal_path
 from gslb.common.patterns import compile_pattern, is_glob
 from gslb.config.schema.plugins import refusal_at, suggest
 from gslb.model import Condition
-from gslb.model.keys import Hint, Section, WrittenAs, refusal
+from gslb.model.keys import Hint, Section, WrittenAs, check_length, refusal
 from gslb.model.types import HOST_NAME_MAX, URL_MAX, FieldName, Name, host_name
 
 T = TypeVar("T")
@@ -71,7 +71,8 @@ def regex(value: object) -> str:
 
 def _validate_host_pattern(text: str) -> str:
     """Validate a host name. With a leading ``*.``, it matches all names below it."""
-    if text.startswith("*.") and len(text) <= HOST_NAME_MAX:
+    if text.startswith("*."):
+        check_length(text, HOST_NAME_MAX)
         return "*." + host_name(text[2:])
     if "*" in text:
         raise refusal(
@@ -133,7 +134,8 @@ def _parse_path(value: object) -> str | Regex:
         return Regex(regex(value["regex"]))
     if value == "*":
         return "*"
-    if not isinstance(value, str) or len(value) > URL_MAX or not _PATH.fullmatch(value):
+    check_length(str(value), URL_MAX)
+    if not isinstance(value, str) or not _PATH.fullmatch(value):
         raise refusal(
             f"{value!r} is not a valid path pattern",
             "start it with /; end it with * to match all below: /api/*",

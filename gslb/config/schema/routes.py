@@ -37,7 +37,7 @@ from gslb.model import (
     Rewrite,
     RouteTimeouts,
 )
-from gslb.model.keys import Hint, Section, WrittenAs, refusal
+from gslb.model.keys import Hint, Section, WrittenAs, check_length, refusal
 from gslb.model.routes import BodySize
 from gslb.model.types import URL_MAX, FieldName, Name, Networks
 
@@ -88,12 +88,8 @@ Pattern = Annotated[str, PlainValidator(regex), WrittenAs(str), Hint("RE2 expres
 
 
 def _validate_new_path(text: str) -> str:
-    if (
-        not text.startswith("/")
-        or len(text) > URL_MAX
-        or not text.isascii()
-        or not is_strict_target(text.encode())
-    ):
+    check_length(text, URL_MAX)
+    if not text.startswith("/") or not text.isascii() or not is_strict_target(text.encode()):
         raise refusal(f"{text!r} is not a path", "start it with /, and write no spaces")
     return text
 
@@ -112,8 +108,7 @@ Prefix = Annotated[str, AfterValidator(_validate_prefix), Hint("path")]
 
 
 def _validate_location_template(text: str) -> str:
-    if len(text) > URL_MAX:
-        raise refusal("this is longer than a URL may be", f"write at most {URL_MAX} characters")
+    check_length(text, URL_MAX)
     RedirectLocation(text)  # raises ValueError
     return text
 

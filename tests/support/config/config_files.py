@@ -111,3 +111,17 @@ def changed(file: str, old: str, new: str) -> str:
     text = FILES[file]
     assert text.count(old) == 1, f"{old!r} is in {file} {text.count(old)} times"
     return text.replace(old, new)
+
+
+def tolerated(
+    folder: Path, changes: dict[str, str | bytes] | None = None, **environment: str
+) -> list[ConfigProblem]:
+    """The errors with which a node loads the files. A strict load must refuse just these."""
+    found = list(loaded(folder, changes, **environment).tolerated)
+    refused = []
+    try:
+        load(folder, environment=environment, strict=True)
+    except ConfigError as error:
+        refused = list(error.problems)
+    assert refused == found
+    return found
