@@ -30,6 +30,7 @@ from gslb.config.validate.config import check_all
 from gslb.config.validate.empty_keys import check_empty_keys
 from gslb.config.validate.hosts import check_hosts
 from gslb.config.validate.keys import check_keys
+from gslb.config.validate.nginx_syntax import check_nginx_syntax
 from gslb.config.validate.reachability import check_reachability
 from gslb.config.validate.services import check_region_names
 from gslb.config.validate.subdivisions import check_subdivisions
@@ -137,6 +138,7 @@ def load(
     main = _validate_document(read_files.pop(MAIN_FILE), ClusterFile, folder)
     regions = [_validate_document(document, RegionFile, folder) for document in read_files.values()]
     config = check_all(main, regions, texts, zones, geo_files=geo_files)
+    check_nginx_syntax(main, regions)
     documents = [main.document, *(source.document for source in regions)]
     if keys is not None and keys.files:
         check_keys(main, regions, keys, config)

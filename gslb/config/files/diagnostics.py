@@ -7,10 +7,13 @@ from collections.abc import Callable, Iterable
 from typing import Any, get_args, get_origin
 
 from pydantic import BaseModel
+from pydantic.fields import FieldInfo
 from pydantic_core import ErrorDetails
 
+from gslb.config.files.foreign_keys import pointer_for
 from gslb.config.files.yaml_reader import PROBLEMS_MAX, Document
 from gslb.config.schema.plugins import KeyPath, suggest
+from gslb.config.schema.region import RegionFile
 from gslb.config.yaml_tree import YamlMapping, YamlSequence
 from gslb.model.keys import ERROR, bare, fields_of
 
@@ -21,6 +24,13 @@ _CHOOSE_PROTOCOL = (
     "the default is HTTP; write `tcp: POOL` in a region's listener for TCP, `tls` for HTTPS, or "
     "`http2: true` for gRPC"
 )
+_ON_WHEN_EMPTY = {
+    "tls",
+    "breaker",
+    "sticky",
+    "slow_start",
+    "compression",
+}  # `{}` is enough for these sections
 
 # For each of pydantic's range errors, the key of the limit in its context, and our words for it.
 _LIMITS = {
@@ -83,13 +93,12 @@ def _explain(
     if kind == "missing":
         return f"{path[-1]!r} is missing", f"write it: {_description(model, path)}"
     if kind in {"extra_forbidden", "unexpected_keyword_argument"}:
-        keys = _keys(model, path[:-1])
-        # Other balancers have a key for the protocol of a listener or a pool, and ours that
-        # resembles it would make all connections fail.
-        names_protocol = "proxy_protocol" in keys and str(error["input"]).lower() in _PROTOCOLS
-        remedy = _CHOOSE_PROTOCOL if names_protocol else suggest(str(path[-1]), keys)
-        return f"unknown key {path[-1]!r}", remedy
+        return f"unknown key {path[-1]!r}", _instead_of_key(model, path, error["input"])
     shown = _show_value(document, path)
+    if kind in {"model_type", "dataclass_type"} and (
+        remedy := _instead_of_switch(model, path, error["input"])
+    ):
+        return f"{shown} is not a mapping", remedy
     if kind == "literal_error":
         choices = [
             word.strip("'") for word in context["expected"].replace(" or ", ", ").split(", ")
@@ -99,6 +108,38 @@ def _explain(
         limit, word = _LIMITS[kind]
         return f"{shown} is out of range", f"it must be {word} {context[limit]:g}"
     return _explain_type(error, shown, lambda: _keys(model, path))
+
+
+def _instead_of_key(model: type[BaseModel], path: KeyPath, value: object) -> str:
+    """Return the remedy for an unknown key."""
+    key = str(path[-1])
+    keys = _keys(model, path[:-1])
+    # Other balancers have a key for the protocol of a listener or a pool, and ours that
+    # resembles it would make all connections fail.
+    if "proxy_protocol" in keys and str(value).lower() in _PROTOCOLS:
+        return _CHOOSE_PROTOCOL
+    is_in_proxy = model is RegionFile or "frontdoor" in path
+    return (is_in_proxy and pointer_for(key)) or suggest(key, keys)
+
+
+def _instead_of_switch(model: type[BaseModel], path: KeyPath, value: object) -> str | None:
+    """Return the remedy for `on` or `off` in place of a section that is off by default."""
+    field = _field_at(model, path)
+    if field is None or field.default is not None:
+        return None
+    word = str(value).lower()
+    if word in {"off", "false", "no"}:
+        return "to switch it off, leave the key out"
+    return how_to_enable(str(path[-1]), field.annotation) if word in {"on", "true", "yes"} else None
+
+
+def how_to_enable(key: str, section: Any) -> str:
+    """Return the remedy that says how to switch on an optional section."""
+    if required := [name for name, field in fields_of(section).items() if field.is_required()]:
+        return f"give it {', '.join(required)}"
+    if key in _ON_WHEN_EMPTY:
+        return f"write `{key}: {{}}` to switch it on"
+    return "give it its settings"
 
 
 def _explain_type(
@@ -176,8 +217,12 @@ def _keys(model: type[BaseModel], path: KeyPath) -> list[str]:
     return sorted(fields_of(_type_at(model, path)))
 
 
+def _field_at(model: type[BaseModel], path: KeyPath) -> FieldInfo | None:
+    return fields_of(_type_at(model, path[:-1])).get(str(path[-1]))
+
+
 def _description(model: type[BaseModel], path: KeyPath) -> str:
-    field = fields_of(_type_at(model, path[:-1])).get(str(path[-1]))
+    field = _field_at(model, path)
     return (field.description or "") if field else "it has no default"
 
 

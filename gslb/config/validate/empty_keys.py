@@ -5,17 +5,20 @@ In YAML, `tls:` is `tls: null`, which is the same as no `tls` at all. An explici
 
 from __future__ import annotations
 
-from typing import Any, get_args, get_origin
+from typing import Any, Literal, get_args, get_origin
 
 from pydantic.fields import FieldInfo
 
+from gslb.config.files.diagnostics import how_to_enable
 from gslb.config.files.yaml_reader import Document
+from gslb.config.schema.match import MatchSection
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.yaml_tree import YamlMapping, YamlSequence
 from gslb.model.keys import bare, fields_of
 
-# Without content, these sections mean the same whether they are present or not.
-_NEUTRAL_SECTIONS = {"timeouts", "request_headers", "response_headers"}
+# Optional sections, booleans and choices are switches, except for these, which only change a default.
+_NEUTRAL = {"timeouts", "request_headers", "response_headers", "mode", "level"}
+_OTHER_SWITCHES = {"check", "client_ca", "tcp"}
 
 
 def check_empty_keys(document: Document, model: type) -> None:
@@ -38,17 +41,29 @@ def _check_value(document: Document, value: Any, annotation: Any, path: KeyPath)
                 continue
             elif item is not None:
                 _check_value(document, item, fields[key].annotation, (*path, key))
-            elif (value.lines[key], key) in document.empty_keys and (
-                remedy := _how_to_enable(key, fields[key])
-            ):
-                message = "this key has no value, so it is ignored"
-                document.tolerate((*path, key), message, f"{remedy}, or remove it")
+            elif (value.lines[key], key) in document.empty_keys:
+                _check_empty(document, (*path, key), fields[key], is_condition=kind is MatchSection)
 
 
-def _how_to_enable(key: str, field: FieldInfo) -> str | None:
-    """Return how to switch on what an empty key leaves off, or None if it is no switch."""
-    inner = fields_of(field.annotation)
-    if not inner or field.default is not None or key in _NEUTRAL_SECTIONS:
-        return None
-    required = [name for name, one in inner.items() if one.is_required()]
-    return f"give it {', '.join(required)}" if required else f"write `{key}: {{}}` to switch it on"
+def _check_empty(
+    document: Document, path: KeyPath, field: FieldInfo, *, is_condition: bool
+) -> None:
+    key = str(path[-1])
+    kind = bare(field.annotation)
+    if is_condition:
+        message = "this key has no value, so the route matches any"
+        document.tolerate(path, message, "give it a value, or remove it")
+        return
+    if key in _NEUTRAL or field.default not in (None, ""):
+        return
+    if fields_of(kind):
+        remedy = how_to_enable(key, kind)
+    elif kind is bool:
+        remedy = "write true"
+    elif get_origin(kind) is Literal:
+        remedy = f"write {' or '.join(str(one).lower() for one in get_args(kind))}"
+    elif key in _OTHER_SWITCHES:
+        remedy = "give it a value"
+    else:
+        return
+    document.tolerate(path, "this key has no value, so it is ignored", f"{remedy}, or remove it")

@@ -1,0 +1,178 @@
+"""Reports values in the syntax of nginx, which gslb would take literally.
+
+Examples are `$1` in a redirect, and `syslog:…` as the file of a log. Other dollar signs are text, as
+in `/odata/$metadata`, so only names like those of nginx's variables count.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+
+from gslb.common.patterns import compile_pattern
+from gslb.config.files.source import Source
+from gslb.config.files.yaml_reader import Document
+from gslb.config.schema.cluster import ClusterFile, FrontDoorSection
+from gslb.config.schema.match import Regex
+from gslb.config.schema.plugins import KeyPath
+from gslb.config.schema.region import BalancerSection, RegionFile
+from gslb.config.schema.routes import HeadersSection, RouteSection
+from gslb.model import RequestLogRule
+
+# nginx.org/en/docs/varindex.html. Before `=`, it is the name of a parameter, such as `?$request_id=`.
+_NAMED = (
+    r"\$\{?(?P<name>args|host|hostname|https|msec|request|scheme|status|uri"
+    r"|(?:arg|binary|body|bytes|connection|content|cookie|document|geoip|http|is|proxy|query|realip"
+    r"|remote|request|sent|server|ssl|time|upstream)_\w+)(?![\w=])\}?"
+    r"|^\$[a-z]+(?:_[a-z]+)+$"  # one that `map` or `set` has defined
+)
+_find_named = re.compile(_NAMED).search
+_find_named_or_group = re.compile(_NAMED + r"|\$\{?(?P<group>[1-9])(?!\d)\}?").search
+
+_OURS = {
+    "remote_addr": "{client}",
+    "scheme": "{scheme}",
+    "request_method": "{method}",
+    "request_uri": "{target}",
+    "request_id": "{request_id}",
+    **dict.fromkeys(("host", "http_host", "server_name"), "{host}"),
+    **dict.fromkeys(("uri", "document_uri"), "{path}"),
+    **dict.fromkeys(("args", "query_string"), "{query}"),
+}
+_LITERAL = "; a literal $ is %24"
+
+_is_off = re.compile(r"off|none|no|false|disabled", re.IGNORECASE).fullmatch
+_is_other_target = re.compile(
+    r"-|std(?:out|err)|syslog|journald?|(?:syslog:|memory:|unix:|\w+://|\|).*|[\w.-]+:\d+",
+    re.IGNORECASE,
+).fullmatch
+_find_log_option = re.compile(
+    r" (?:combined|common|main|json|gzip|(?:buffer|flush|if)=\S+)$"
+).search
+
+_Remedy = Callable[[re.Match[str]], str]
+
+
+def check_nginx_syntax(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]) -> None:
+    """Report such values in all routes, header edits and logs."""
+    if main.model is not None:
+        named = {("edges", name): edge for name, edge in main.model.edges.items()}
+        for path, edge in (*named.items(), (("edge",), main.model.edge)):
+            _check_proxy(main.document, (*path, "frontdoor"), edge.frontdoor)
+            _check_log(main.document, (*path, "dns", "query_log"), edge.dns.query_log)
+    for source in regions:
+        if source.balancer is not None:
+            _check_proxy(source.document, ("balancer",), source.balancer)
+            for index, route in enumerate(source.balancer.routes):
+                _check_route(source.document, ("balancer", "routes", index), route)
+
+
+def _check_proxy(
+    document: Document, path: KeyPath, proxy: BalancerSection | FrontDoorSection
+) -> None:
+    _check_edits(document, (*path, "response_headers"), proxy.response_headers, has_groups=False)
+    _check_log(document, (*path, "access_log"), proxy.access_log)
+
+
+def _check_route(document: Document, path: KeyPath, route: RouteSection) -> None:
+    if route.redirect is not None:
+        for key in ("to", "prefix"):
+            text = getattr(route.redirect, key)
+            _check_text(document, (*path, "redirect", key), text, _in_redirect, has_groups=True)
+    if route.rewrite is not None:
+        for key in ("prefix", "path", "substitute"):
+            text = getattr(route.rewrite, key)
+            _check_text(document, (*path, "rewrite", key), text, _in_rewrite, has_groups=True)
+
+    # In a header, `$1` may be a price, unless the route has a group to which it could refer.
+    has_groups = any(
+        isinstance(one, Regex) and compile_pattern(one.text).groups for one in route.match.paths
+    )
+    for key in ("request_headers", "response_headers"):
+        _check_edits(document, (*path, key), getattr(route, key), has_groups=has_groups)
+    if route.respond is not None:
+        fields = route.respond.headers
+        _check_fields(document, (*path, "respond", "headers"), fields, has_groups=has_groups)
+
+
+def _check_edits(
+    document: Document, path: KeyPath, edits: HeadersSection | None, *, has_groups: bool
+) -> None:
+    if edits is not None:
+        _check_fields(document, (*path, "set"), edits.set, has_groups=has_groups)
+        _check_fields(document, (*path, "add"), edits.add, has_groups=has_groups)
+
+
+def _check_fields(
+    document: Document, path: KeyPath, fields: Mapping[str, str], *, has_groups: bool
+) -> None:
+    for name, text in fields.items():
+        _check_text(document, (*path, name), text, _in_header, has_groups=has_groups)
+
+
+def _check_text(
+    document: Document, path: KeyPath, text: str | None, remedy: _Remedy, *, has_groups: bool
+) -> None:
+    find = _find_named_or_group if has_groups else _find_named
+    if found := find(text or ""):
+        document.tolerate(path, f"{found[0]} is a variable in nginx, but not here", remedy(found))
+
+
+def _our_variable(found: re.Match[str]) -> str:
+    """Return how gslb writes a variable of nginx; "" if it has no such variable."""
+    name = found["name"] or ""
+    prefix, _, rest = name.partition("_")
+    by_prefix = {
+        "http": f"{{header:{rest.replace('_', '-')}}}",
+        "cookie": f"{{cookie:{rest}}}",
+        "arg": f"{{query:{rest}}}",
+    }
+    return _OURS.get(name) or by_prefix.get(prefix, "")
+
+
+def _in_header(found: re.Match[str]) -> str:
+    ours = _our_variable(found)
+    return f"write {ours}" if ours else "gslb has others: see docs/reference/routing.md#variables"
+
+
+def _in_redirect(found: re.Match[str]) -> str:
+    ours = _our_variable(found)
+    if ours == "{target}":
+        return "write {path}?{query}" + _LITERAL
+    if ours in {"{path}", "{query}"}:
+        return f"write {ours} in `to`{_LITERAL}"
+    return (
+        "write {path} or {query} in `to`, or let `prefix` replace the beginning of the path, as in "
+        "`match: {path: /old/*}, redirect: {prefix: /new}`" + _LITERAL
+    )
+
+
+def _in_rewrite(found: re.Match[str]) -> str:
+    number = found["group"] or 1
+    return f"write \\{number} in `substitute` for a group of `regex`{_LITERAL}"
+
+
+def _check_log(document: Document, path: KeyPath, log: RequestLogRule | None) -> None:
+    if log is None:
+        return
+    fields = "write the fields of docs/reference/logs.md"
+    _check_text(
+        document,
+        (*path, "format"),
+        log.format,
+        lambda found: _in_header(found) if _our_variable(found) else fields,
+        has_groups=False,
+    )
+
+    written = str(document.at(*path, "file"))  # the model has the absolute path
+    if _is_off(written):
+        remedy = f"for no log, remove `{path[-1]}`"
+    elif written != "stdout" and _is_other_target(written):
+        remedy = "write a path, or stdout, which systemd passes on to the journal and to syslog"
+    elif _find_named(written):
+        remedy = "a log has one file, and its name has no variables"
+    elif _find_log_option(written):
+        remedy = "write only the path here, and the format in `format`"
+    else:
+        return
+    document.tolerate((*path, "file"), f"{written!r} is taken as the name of a file", remedy)

@@ -1,0 +1,123 @@
+"""Values in the syntax of nginx, which gslb would take literally."""
+
+import pytest
+
+from tests.support.config.config_files import EAST, changed, loaded, tolerated
+
+CAPTURING = "match: {path: {regex: '/u/(.*)'}}, pool: web"
+
+
+def with_route(route):
+    return {"east.yaml": f"{EAST}  routes:\n    - {{{route}}}\n"}
+
+
+def with_header(value):
+    return f"pool: web, request_headers: {{set: {{X-A: '{value}'}}}}"
+
+
+def with_log(text):
+    return {"east.yaml": f"{EAST}  access_log: {{{text}}}\n"}
+
+
+@pytest.mark.parametrize(
+    ("route", "path", "remedy"),
+    [
+        ("redirect: {to: 'https://example.org/$1'}", "redirect.to", "`prefix`"),
+        ("redirect: {to: '/a$request_uri'}", "redirect.to", "{path}?{query}"),
+        ("redirect: {to: '/a?$args'}", "redirect.to", "{query}"),
+        ("redirect: {to: '/a/$arg_id'}", "redirect.to", "%24"),
+        ("redirect: {to: '/a/$host'}", "redirect.to", "{path}"),
+        ("redirect: {prefix: /new/$1}", "redirect.prefix", "`prefix`"),
+        ("pool: web, rewrite: {regex: '/a/(.*)', substitute: /b/$1}", "substitute", "\\1"),
+        ("pool: web, rewrite: {regex: '/a/(.*)', substitute: '/b/${1}x'}", "substitute", "\\1"),
+        ("pool: web, rewrite: {path: /index.php$uri}", "rewrite.path", "substitute"),
+        ("pool: web, rewrite: {prefix: /$1}", "rewrite.prefix", "substitute"),
+        (with_header("$remote_addr"), "request_headers.set.X-A", "{client}"),
+        (with_header("$scheme://a"), "X-A", "{scheme}"),
+        (with_header("${host}"), "X-A", "{host}"),
+        (with_header("$http_user_agent"), "X-A", "{header:user-agent}"),
+        (with_header("id=$cookie_id"), "X-A", "{cookie:id}"),
+        (with_header("$arg_page"), "X-A", "{query:page}"),
+        (with_header("$upstream_addr"), "X-A", "routing.md#variables"),
+        (with_header("$cors_origin"), "X-A", "routing.md#variables"),
+        (f"{CAPTURING}, response_headers: {{add: {{X-A: $1}}}}", "add.X-A", "routing.md"),
+        ("respond: {headers: {X-A: $request_id}}", "respond.headers.X-A", "{request_id}"),
+    ],
+)
+def test_a_variable_of_nginx(tmp_path, route, path, remedy):
+    [error] = tolerated(tmp_path, with_route(route))
+    assert error.line == EAST.count("\n") + 2
+    assert error.path.endswith(path)
+    assert remedy in error.remedy
+
+
+@pytest.mark.parametrize(
+    "route",
+    [
+        "redirect: {to: '/odata/$metadata?$top=1&$filter=a&$format=json'}",
+        "redirect: {to: 'https://example.org/?$fallback_url=a&$request_id=b'}",
+        "redirect: {to: '/offers/%241'}",
+        "redirect: {to: '/under-$100'}",
+        "pool: web, rewrite: {regex: '/a/(.*)$', substitute: '/$batch/\\1'}",
+        "pool: web, rewrite: {path: /Patient/$everything}",
+        "respond: {body: 'only $1 on $host'}",
+        with_header("$5"),
+        with_header("US$ 1"),
+        with_header("$2y$10$abc_def"),
+        with_header("pa$$word_1"),
+        with_header("$hosted"),
+    ],
+)
+def test_other_dollar_signs_are_text(tmp_path, route):
+    assert tolerated(tmp_path, with_route(route)) == []
+
+
+def test_the_headers_of_a_region_and_of_a_front_door(tmp_path):
+    headers = "response_headers: {set: {X-A: $hostname}}"
+    cluster = changed("gslb.yaml", "{workers: 4,", f"{{workers: 4, frontdoor: {{{headers}}},")
+    errors = tolerated(tmp_path, {"gslb.yaml": cluster, "east.yaml": f"{EAST}  {headers}\n"})
+    assert [error.path for error in errors] == [
+        "edges.edge-2.frontdoor.response_headers.set.X-A",
+        "balancer.response_headers.set.X-A",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("file", "remedy"),
+    [
+        ("syslog:server=unix:/dev/log", "stdout"),
+        ("syslog", "stdout"),
+        ("udp://192.0.2.1:514", "stdout"),
+        ("192.0.2.1:514", "stdout"),
+        ("|rotatelogs a", "stdout"),
+        ("stderr", "stdout"),
+        ("STDOUT", "stdout"),
+        ("-", "stdout"),
+        ("off", "remove `access_log`"),
+        ("None", "remove `access_log`"),
+        ("/var/log/$host.log", "one file"),
+        ("/var/log/a.log combined", "`format`"),
+        ("/var/log/a.log main buffer=32k", "`format`"),
+    ],
+)
+def test_a_log_target_that_is_no_file(tmp_path, file, remedy):
+    files = with_log(f"file: '{file}'")
+    [error] = tolerated(tmp_path, files)
+    assert error.path == "balancer.access_log.file"
+    assert remedy in error.remedy
+    assert loaded(tmp_path, files).balancers["east"].access_log.file == str(tmp_path / file)
+
+
+@pytest.mark.parametrize(
+    "file", ["stdout", "./off", "/dev/stderr", "/var/log/syslog", "my logs/a b.log", "a:b.log"]
+)
+def test_a_log_file(tmp_path, file):
+    assert tolerated(tmp_path, with_log(f"file: '{file}'")) == []
+
+
+def test_the_format_of_a_log_and_the_query_log(tmp_path):
+    cluster = changed("gslb.yaml", '5300"]}', '5300"], query_log: {file: "off"}}')
+    files = with_log("file: stdout, format: '{status} $remote_addr'") | {"gslb.yaml": cluster}
+    query_log, access_log = tolerated(tmp_path, files)
+    assert "remove `query_log`" in query_log.remedy
+    assert "{client}" in access_log.remedy
