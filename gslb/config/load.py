@@ -32,6 +32,7 @@ from gslb.config.validate.hosts import check_hosts
 from gslb.config.validate.keys import check_keys
 from gslb.config.validate.nginx_syntax import check_nginx_syntax
 from gslb.config.validate.reachability import check_reachability
+from gslb.config.validate.secrets import check_secrets
 from gslb.config.validate.services import check_region_names
 from gslb.config.validate.subdivisions import check_subdivisions
 from gslb.config.validate.urls import check_urls
@@ -99,8 +100,8 @@ def read_text(path: Path, size_max: int) -> str:
         raise ValueError(f"{path} is longer than {size_max:,} bytes")
     try:
         return data.decode()
-    except UnicodeDecodeError:
-        raise ValueError(f"{path} is not UTF-8 text") from None
+    except UnicodeDecodeError as error:
+        raise ValueError(f"{path} is not UTF-8 text") from error
 
 
 def load(
@@ -139,6 +140,8 @@ def load(
     regions = [_validate_document(document, RegionFile, folder) for document in read_files.values()]
     config = check_all(main, regions, texts, zones, geo_files=geo_files)
     check_nginx_syntax(main, regions)
+    if main.model is not None:
+        check_secrets(main.document, main.model)
     documents = [main.document, *(source.document for source in regions)]
     if keys is not None and keys.files:
         check_keys(main, regions, keys, config)
@@ -183,12 +186,11 @@ def _read_documents(directory: Path, texts: ConfigTexts) -> dict[str, Document]:
         raise _directory_error(directory, message, "remove some: one file is one region")
     documents = {name: _read_document(directory / name, texts) for name in files}
     for name in names:
-        if name.endswith(".yml"):
-            documents[MAIN_FILE].problems.append(
-                ConfigProblem(
-                    str(directory / name), 0, "", "this file would not be read", "name it .yaml"
-                )
-            )
+        if name not in documents and name.lower().endswith((".yaml", ".yml")):
+            main = documents[MAIN_FILE]
+            problems = main.problems if name.endswith(".yml") else main.tolerated
+            message = "this file would not be read"
+            problems.append(ConfigProblem(str(directory / name), 0, "", message, "name it .yaml"))
     return documents
 
 

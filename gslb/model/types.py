@@ -148,7 +148,7 @@ def server_host(text: str) -> str:
 
 
 def _domain(text: str) -> str:
-    domain = text.lower().removeprefix(".")
+    domain = text.lower().removeprefix(".").removesuffix(".")
     if not _DOMAIN(domain):
         raise refusal(
             f"{text!r} is not a domain", "write a name of at least two labels, such as example.com"
@@ -463,7 +463,17 @@ def _workers(value: object) -> int | Literal["auto"]:
 
 
 def _read_secret(value: object, info: ValidationInfo) -> str:
-    """Read a secret from the file or the environment variable that ``value`` names."""
+    """Read a secret whose format has no room for a byte order mark, so that one can be dropped."""
+    if text := _read_exact_secret(value, info).removeprefix("\ufeff").strip():
+        return text
+    raise refusal("this secret is empty", "set it")
+
+
+def _read_exact_secret(value: object, info: ValidationInfo) -> str:
+    """Read a secret from the file or the environment variable that ``value`` names.
+
+    Only the blanks around it are removed: see config/validate/secrets.py.
+    """
     remedy = "write {file: path} or {env: NAME}: secrets must not be written in the configuration"
     if not isinstance(value, dict) or len(value) != 1:
         raise refusal("this doesn't specify the source of the secret", remedy)
@@ -483,6 +493,8 @@ def _read_secret(value: object, info: ValidationInfo) -> str:
             remedy = "write the secret into that file, or name another one"
             if isinstance(error.__cause__, PermissionError):
                 remedy = f"use sudo for a command; for a node, {SECRET_PERMISSIONS}"
+            elif isinstance(error.__cause__, UnicodeError):
+                remedy = "save it as UTF-8"
             raise refusal(str(error), remedy) from None
     else:
         text = context.variable(source) or ""
@@ -514,7 +526,7 @@ def _read_keys(value: object, info: ValidationInfo) -> tuple[str, ...]:
             "there are too many keys, or none",
             f"write 1 to {KEYS_MAX}: the first signs, all verify",
         )
-    lines = "\n".join(_read_secret(source, info) for source in sources).splitlines()
+    lines = "\n".join(_read_exact_secret(source, info) for source in sources).splitlines()
     keys = tuple(filter(None, map(str.strip, lines)))
     if len(keys) > KEYS_MAX:
         raise refusal(f"there are more than {KEYS_MAX} keys", "remove the old ones")
@@ -600,6 +612,9 @@ Workers = Annotated[
 Word = Annotated[str, StringConstraints(max_length=4096, pattern=r"^[^\x00]*$")]  # of a command
 SecretText = Annotated[str, PlainValidator(_read_secret), WrittenAs(SecretForm), Hint("secret")]
 Secret = Annotated[str | None, PlainValidator(_read_secret), WrittenAs(SecretForm), Hint("secret")]
+ExactSecret = Annotated[
+    str | None, PlainValidator(_read_exact_secret), WrittenAs(SecretForm), Hint("secret")
+]
 SlackUrl = Annotated[str | None, PlainValidator(_secret_url), WrittenAs(SecretForm), Hint("secret")]
 WebhookUrl = Annotated[
     str, PlainValidator(_webhook_url), WrittenAs(str, SecretForm), Hint("URL or secret")

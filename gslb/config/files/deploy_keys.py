@@ -50,7 +50,7 @@ class DeployKey:
                 f"{KEY_VARIABLE}, or see docs/howto/apply.md if it is lost"
             ) from None
         if match is None:
-            raise GslbError(f"{path} is not a private deploy key; {GENERATE}")
+            raise GslbError(f"{path} is not a private deploy key in UTF-8; {GENERATE}")
         return cls(bytes.fromhex(match[1]))
 
     @property
@@ -104,7 +104,7 @@ def read_public_keys(directory: Path) -> tuple[str, ...]:
         if not key:
             continue
         if not _PUBLIC_KEY.fullmatch(key):  # don't show the line: it may be the private key
-            raise _error(path, number, "this is not a public deploy key", GENERATE)
+            raise _error(path, number, "this is not a public deploy key in UTF-8", GENERATE)
         keys.append(key)
     if len(keys) > PUBLIC_KEYS_MAX:
         raise _error(path, 0, f"there are more than {PUBLIC_KEYS_MAX} keys", "remove unused ones")
@@ -113,7 +113,7 @@ def read_public_keys(directory: Path) -> tuple[str, ...]:
 
 def _read(path: Path) -> str:
     with path.open("rb") as file:
-        return file.read(FILE_BYTES_MAX).decode(errors="replace")
+        return file.read(FILE_BYTES_MAX).decode("utf-8-sig", errors="replace")
 
 
 def _error(path: Path, line: int, message: str, remedy: str) -> ConfigError:

@@ -31,6 +31,7 @@ from ruamel.yaml.events import (
 from ruamel.yaml.main import CParser  # type: ignore[attr-defined]  # imported there if it exists
 from ruamel.yaml.reader import Reader, ReaderError
 
+from gslb.config.files import invisible
 from gslb.config.yaml_tree import YamlMapping, YamlSequence
 from gslb.errors import ConfigProblem
 
@@ -221,6 +222,7 @@ def read(file: str, data: bytes) -> Document:
             tree = _Builder(document, _pure_events(text)).document()
     except _FatalError as error:
         document.add(error.line, error.message, error.remedy)
+        document.tolerated = [one for one in document.tolerated if one not in document.problems]
         return document
 
     if isinstance(tree, YamlMapping):
@@ -292,9 +294,12 @@ def _pure_events(text: str) -> Iterator[Event]:
     except MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         reason = " ".join(str(error.problem or error.context or "not YAML").split())
-        raise _FatalError(
-            mark.line + 1 if mark else line, f"this is not YAML: {reason}", _remedy_for(reason)
-        ) from None
+        last = mark.line + 1 if mark else line
+        # The parser notices a missing space only at the next token, so look from the previous one.
+        for number, written in enumerate(text.split("\n")[line - 1 : last], line):
+            if cause := invisible.in_line(written):
+                raise _FatalError(number, *cause) from None
+        raise _FatalError(last, f"this is not YAML: {reason}", _remedy_for(reason)) from None
     except ReaderError as error:
         line = text.count("\n", 0, error.position) + 1
         raise _FatalError(line, "this is not YAML: a control character", "remove it") from None
@@ -306,6 +311,8 @@ def _pure_events(text: str) -> Iterator[Event]:
 
 
 def _remedy_for(reason: str) -> str:
+    if "escape" in reason:
+        return "put text with a backslash in single quotes"
     if "\\t" in reason or "tab" in reason:
         return "indent with spaces, not tabs"
     if "mapping values are not allowed" in reason:
@@ -469,6 +476,8 @@ class _Builder:
         """Return the text of a key or a value, and count it."""
         text = self._without_surrogates(event.value, line)
         self._count_text(len(text.encode()), line)
+        if not (text.isascii() or event.style) and (cause := invisible.in_plain_scalar(text)):
+            self._document.tolerate((), *cause, line)
         return text
 
     def _without_surrogates(self, text: str, line: int) -> str:

@@ -14,6 +14,7 @@ from gslb.model.builtin_limits import BuiltinLimit
 from gslb.model.keys import CommandLine, Hint, Section, doc, fields_of, refusal
 from gslb.model.types import (
     PORT_MAX,
+    ExactSecret,
     FilePath,
     HookUrl,
     LongTime,
@@ -80,7 +81,7 @@ class EmailSection(Section):
     user: str | None = Field(
         None, description="user name for the login; without it there is no login"
     )
-    password: Secret = Field(None, repr=False, description="password for the login")
+    password: ExactSecret = Field(None, repr=False, description="password for the login")
     sender: Mailbox = Field(description="the sender's address")
     to: Annotated[tuple[Mailbox, ...], MinLen(1), MaxLen(RECIPIENTS_MAX)] = Field(
         description="the recipients' addresses"
@@ -110,7 +111,7 @@ class ReceiverSection(Section):
     )
     email: EmailSection | None = Field(None, description="notification by mail")
     slack: SlackUrl = Field(None, repr=False, description="the URL of an incoming webhook of Slack")
-    pagerduty: Secret = Field(
+    pagerduty: ExactSecret = Field(
         None, repr=False, description="the integration key of a PagerDuty service (Events API v2)"
     )
     pagerduty_url: HookUrl = Field(

@@ -40,6 +40,7 @@ from gslb.model.routes import UNLIMITED_BYTES, or_unlimited
 from gslb.model.types import (
     Address,
     ClusterKeys,
+    ExactSecret,
     FilePath,
     HostName,
     Keys,
@@ -321,7 +322,7 @@ class SecretsSection(Section):
         repr=False,
         description="signs session cookies and forwarded requests; the same on every node",
     )
-    dns_cookie: Secret = Field(
+    dns_cookie: ExactSecret = Field(
         None, repr=False, description="key of DNS cookies (RFC 7873); the same on every edge"
     )
     dnssec: FilePath = Field(

@@ -167,6 +167,8 @@ def _parse_methods(value: object) -> tuple[str, ...]:
 
 def field_value(value: object) -> str:
     """Validate the value of a header field (RFC 9110 §5.5). It must not contain line breaks."""
+    if isinstance(value, int | float):  # YAML has made 1.1 of 1.10
+        raise refusal("this is not text", "put it in quotes")
     if (
         not isinstance(value, str)
         or len(value) > VALUE_MAX

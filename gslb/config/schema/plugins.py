@@ -34,7 +34,8 @@ def suggest(word: str, choices: Iterable[str]) -> str:
     names = sorted(choices)
     if not names:
         return "there are none"
-    close = difflib.get_close_matches(word, names, 1)
+    close = [name for name in names if name.lower() == word.lower()]
+    close = close or difflib.get_close_matches(word, names, 1)
     hint = f"did you mean {close[0]!r}? " if close else ""
     more = ", …" if len(names) > KNOWN_SHOWN_MAX else ""
     return f"{hint}known: {', '.join(names[:KNOWN_SHOWN_MAX])}{more}"

@@ -1,4 +1,4 @@
-"""Reports values in the syntax of nginx, which gslb would take literally.
+"""Reports values in the syntax of nginx or a shell, which gslb would take literally.
 
 Examples are `$1` in a redirect, and `syslog:…` as the file of a log. Other dollar signs are text, as
 in `/odata/$metadata`, so only names like those of nginx's variables count.
@@ -50,12 +50,19 @@ _find_log_option = re.compile(
     r" (?:combined|common|main|json|gzip|(?:buffer|flush|if)=\S+)$"
 ).search
 
+_is_for_a_shell = re.compile(r"~/|\$(?!CREDENTIALS_DIRECTORY/)\{?[A-Z]").match
+_UNEXPANDED = "write the whole path: `~` and variables aren't expanded"
+
 _Remedy = Callable[[re.Match[str]], str]
 
 
 def check_nginx_syntax(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]) -> None:
     """Report such values in all routes, header edits and logs."""
     if main.model is not None:
+        directory = main.document.at("state", "directory")
+        if isinstance(directory, str) and _is_for_a_shell(directory):
+            message = f"{directory!r} is taken as the name of a directory"
+            main.document.tolerate(("state", "directory"), message, _UNEXPANDED)
         named = {("edges", name): edge for name, edge in main.model.edges.items()}
         for path, edge in (*named.items(), (("edge",), main.model.edge)):
             _check_proxy(main.document, (*path, "frontdoor"), edge.frontdoor)
@@ -152,23 +159,26 @@ def _in_rewrite(found: re.Match[str]) -> str:
     return f"write \\{number} in `substitute` for a group of `regex`{_LITERAL}"
 
 
+def _in_log(found: re.Match[str]) -> str:
+    return f"write {_our_variable(found) or 'a field in braces'}: see docs/reference/logs.md"
+
+
 def _check_log(document: Document, path: KeyPath, log: RequestLogRule | None) -> None:
     if log is None:
         return
-    fields = "write the fields of docs/reference/logs.md"
-    _check_text(
-        document,
-        (*path, "format"),
-        log.format,
-        lambda found: _in_header(found) if _our_variable(found) else fields,
-        has_groups=False,
-    )
+    if log.format not in {"json", "json_extended"} and "{" not in log.format:
+        remedy = "write json, or a template with fields in braces: see docs/reference/logs.md"
+        document.tolerate((*path, "format"), "each line would be just this text", remedy)
+    else:
+        _check_text(document, (*path, "format"), log.format, _in_log, has_groups=False)
 
     written = str(document.at(*path, "file"))  # the model has the absolute path
     if _is_off(written):
         remedy = f"for no log, remove `{path[-1]}`"
     elif written != "stdout" and _is_other_target(written):
         remedy = "write a path, or stdout, which systemd passes on to the journal and to syslog"
+    elif _is_for_a_shell(written):
+        remedy = _UNEXPANDED
     elif _find_named(written):
         remedy = "a log has one file, and its name has no variables"
     elif _find_log_option(written):

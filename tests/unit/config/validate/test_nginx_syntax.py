@@ -121,3 +121,11 @@ def test_the_format_of_a_log_and_the_query_log(tmp_path):
     query_log, access_log = tolerated(tmp_path, files)
     assert "remove `query_log`" in query_log.remedy
     assert "{client}" in access_log.remedy
+
+
+def test_a_format_that_is_only_a_name(tmp_path):
+    [error] = tolerated(tmp_path, with_log("file: stdout, format: combined"))
+    assert (error.path, error.message) == (
+        "balancer.access_log.format",
+        "each line would be just this text",
+    )
