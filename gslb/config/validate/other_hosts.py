@@ -15,6 +15,7 @@ from gslb.config.compile.balancer import compile_balancer
 from gslb.config.compile.forwarding import compile_service_names
 from gslb.config.compile.plan import all_edges
 from gslb.config.schema.config import Config
+from gslb.config.validate.route_certificates import route_certificate_notes
 from gslb.config.validate.urls import route_serves
 from gslb.http.request import host_name
 from gslb.model import Balancer, Plan, closest, host_of
@@ -34,6 +35,7 @@ class _OtherHost(NamedTuple):
 
 def other_host_notes(config: Config, plan: Plan) -> Iterator[str]:
     """Yield the notes about all regions."""
+    yield from route_certificate_notes(config, plan)
     balancers = {
         name: compile_balancer(section, plan.regions[name], plan.services)
         for name, section in config.balancers.items()

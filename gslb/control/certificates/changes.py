@@ -32,8 +32,13 @@ def covered(hosts: Iterable[str], certificates: Iterable[CertificateInfo]) -> se
     return {host for host in hosts if {host, wildcard_of(host)} & names}
 
 
-def lost_certificates(old: Plan, new: Plan) -> Iterator[ConfigFinding]:
-    """Find hosts that lose their certificate, or get one that has expired. This reads the files."""
+def lost_certificates(
+    old: Plan, new: Plan, route_hosts: Iterable[str] = ()
+) -> Iterator[ConfigFinding]:
+    """Find hosts that lose their certificate, or get one that has expired. This reads the files.
+
+    ``route_hosts`` are further hosts, for which `new` orders no automatic certificate.
+    """
     before = _key_pairs(old.listeners)
     after = _key_pairs(new.listeners)
     if before == after:
@@ -43,6 +48,7 @@ def lost_certificates(old: Plan, new: Plan) -> Iterator[ConfigFinding]:
         with_files = {one.address for one in new.listeners if _key_pairs([one])}
         switched = _key_pairs(one for one in old.listeners if one.address not in with_files)
         hosts -= covered(filter(is_host_name, hosts), _read_certificates(switched))
+    hosts |= set(route_hosts)
     lost = covered(hosts, _read_certificates(before)) - covered(hosts, _read_certificates(after))
     for host in sorted(lost):
         text = f"{host}: no longer has a certificate for HTTPS"

@@ -8,11 +8,13 @@ comparisons that look for them. server_precheck.py has the checks that need prob
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.schema.config import Config
 from gslb.config.validate.child_zones import ds_error
+from gslb.config.validate.route_certificates import certified_names, is_covered, uncertified_hosts
 from gslb.control.certificates.changes import lost_certificates
 from gslb.control.dns.claims.admission import Admission
 from gslb.control.dns.claims.changes import lost_claims
@@ -22,6 +24,7 @@ from gslb.control.plans.plan_comparison import large_changes, with_saved_databas
 from gslb.control.plans.recent_networks import saved_clients
 from gslb.control.rollout.route_changes import lost_routes, weaker_access
 from gslb.edge.dns.aliases import unproven_aliases, unproven_services
+from gslb.model import Plan
 from gslb.model.findings import ConfigFinding
 from gslb.runtime.context import NodeOptions
 from gslb.store.directory import StateDirectory
@@ -39,11 +42,26 @@ async def client_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
             *large_changes(plans.plan, config, recent),
             *lost_routes(plans.config, config),
             *weaker_access(plans.config, config),
-            *lost_certificates(plans.plan, draft),
+            *_lost_certificates(plans, config, draft),
             *lost_claims(old, new, saved_claims(plans.state_directory)),
         ]
 
     return await plans.in_thread(compare)
+
+
+def _lost_certificates(plans: Plans, config: Config, draft: Plan) -> Iterator[ConfigFinding]:
+    """Find the hosts that lose a certificate file of this node, or any automatic certificate."""
+    uncertified = uncertified_hosts(config, draft)
+    own = uncertified.get(draft.balancer.region, set()) if draft.balancer else set()
+    yield from lost_certificates(plans.plan, draft, own)
+    for region, names in certified_names(plans.config, plans.plan).items():
+        for host in sorted(uncertified.get(region, ())):
+            if is_covered(host, names):
+                text = (
+                    f"{host}: keeps its route in {region}, but loses its automatic certificate, "
+                    "because it is no service or alias"
+                )
+                yield ConfigFinding.of("no-certificate", host, text=text)
 
 
 def needs_reload(old: Config, new: Config, node: NodeOptions, state: StateDirectory) -> bool:
