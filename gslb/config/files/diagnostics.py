@@ -96,9 +96,9 @@ def _explain(
         return f"unknown key {path[-1]!r}", _instead_of_key(model, path, error["input"])
     shown = _show_value(document, path)
     if kind in {"model_type", "dataclass_type"} and (
-        remedy := _instead_of_switch(model, path, error["input"])
+        instead := _instead_of_switch(model, path, error["input"])
     ):
-        return f"{shown} is not a mapping", remedy
+        return f"{shown} is not a mapping", instead
     if kind == "literal_error":
         choices = [
             word.strip("'") for word in context["expected"].replace(" or ", ", ").split(", ")

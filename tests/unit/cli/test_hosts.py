@@ -68,6 +68,12 @@ def test_a_new_region_joins_the_services_that_have_all_others():
     assert snapshot() == before
 
 
+def test_a_host_is_installed_despite_an_error_that_a_node_tolerates():
+    ConfigFile(Path("config/oslo.yaml")).update("balancer", access_log={"file": "syslog:a"})
+    assert ClusterFolder(Path()).config.tolerated
+    assert units("oslo") == ["gslb-region@oslo"]
+
+
 def test_the_advice_accepts_only_the_effects_of_the_change():
     def option(command):
         return re.search("gslb apply config(.*)", gslb(f"hosts {command}"))[1].strip()
