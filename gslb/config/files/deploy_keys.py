@@ -111,6 +111,16 @@ def read_public_keys(directory: Path) -> tuple[str, ...]:
     return tuple(keys)
 
 
+def still_listed(directory: Path, keys: tuple[str, ...]) -> tuple[str, ...]:
+    """Return those of `keys` that `deploy.pub` has despite its errors; all if it can't be read."""
+    try:
+        lines = _read(directory / PUBLIC_FILE).splitlines()
+    except OSError:
+        return keys
+    listed = {line.partition("#")[0].strip() for line in lines}
+    return tuple(key for key in keys if key in listed)
+
+
 def _read(path: Path) -> str:
     with path.open("rb") as file:
         return file.read(FILE_BYTES_MAX).decode("utf-8-sig", errors="replace")

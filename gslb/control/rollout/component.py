@@ -35,7 +35,7 @@ from gslb.common.events import RESTART_REFUSED, emit
 from gslb.common.json_documents import to_json
 from gslb.config.files import credentials
 from gslb.config.files.bundle import manifest_of, serial_at
-from gslb.config.files.deploy_keys import has_public_keys, read_public_keys
+from gslb.config.files.deploy_keys import has_public_keys, read_public_keys, still_listed
 from gslb.config.files.revisions import (
     STATE_FILE,
     Baseline,
@@ -250,12 +250,22 @@ class Rollout(Component):
         return ConfigError([ConfigProblem(self._directory, 0, "", text, remedy)])
 
     def _read_keys(self) -> None:
-        """Read `deploy.pub`. Raises ConfigError."""
+        """Read `deploy.pub`. Raises ConfigError, but even then a removed key is void."""
         directory = self._context.config_directory
-        self.plans.deploy_keys = read_public_keys(directory)
+        try:
+            keys = read_public_keys(directory)
+        except ConfigError:
+            remaining = still_listed(directory, self.plans.deploy_keys)
+            if remaining != self.plans.deploy_keys:
+                self._trust(remaining)
+            raise
         self._has_key_file = has_public_keys(directory)
+        self._trust(keys)
+
+    def _trust(self, keys: tuple[str, ...]) -> None:
+        self.plans.deploy_keys = keys
         serial_now = serial_at(self._context.unix_s())
-        self.update(transitions.with_keys(self.plans.revisions, self.plans.deploy_keys, serial_now))
+        self.update(transitions.with_keys(self.plans.revisions, keys, serial_now))
 
     # Reloads
 

@@ -640,6 +640,22 @@ def test_a_leaked_key_is_replaced_and_its_candidate_ends(new_cluster):
     assert "can't be rolled back" in cluster.output(*rollback_command(cluster), exit_code=2)
 
 
+def test_a_deploy_key_that_is_removed_beside_a_bad_line_is_void(new_cluster):
+    cluster = started(new_cluster, edge_count=1)
+    file = cluster.nodes["edge-1"].config_directory / PUBLIC_FILE
+    file.write_text(OTHER_KEY.public_text + "a typo\n")
+    assert "not a public deploy key" in cluster.output("reload", on="edge-1", exit_code=2)
+    cluster.wait(5)
+    with pytest.raises(client.NodeRefused, match=PUBLIC_FILE):
+        upload(cluster, signed(cluster, FUTURE))
+
+    file.write_text(DEPLOY_KEY.public_text)
+    cluster.output("reload", on="edge-1")
+    file.write_text(DEPLOY_KEY.public_text + "a typo\n")
+    cluster.output("reload", on="edge-1", exit_code=2)
+    upload(cluster, signed(cluster, FUTURE))
+
+
 # What the commands report
 
 
