@@ -501,6 +501,17 @@ def test_a_trusted_certificate_isnt_replaced_by_one_that_clients_would_reject(ne
     cluster.until(lambda: not certificate_problems(cluster), 5)
 
 
+def test_a_leaked_certificate_is_replaced_even_by_one_that_clients_would_reject(new_cluster):
+    cluster, ca = small(new_cluster)
+    ca.be_trusted()
+    cluster.start()
+    wait_for_serial(cluster, 1)
+    ca.authority = Authority(ca.authority.file.parent, "unknown")
+    cluster.output("certificates", "revoke", NEAREST)
+    cluster.until(lambda: ca.revoked == [1], 2 * ORDERED_S, 0.1)
+    assert served_serial(cluster, "dublin") == 2
+
+
 def use_listener(cluster, listener):
     cluster.file("dublin.yaml").set("balancer/listen/1", listener)
 

@@ -268,7 +268,11 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             "is_isolated": False,
             "started_s": int(unix_s),
         },
-        "certificates": {"public_key": "AAAA", "versions": {"abcdefgh": 1}},
+        "certificates": {
+            "public_key": "AAAA",
+            "versions": {"abcdefgh": 1},
+            "leaked": [["abcdefgh", 1]],
+        },
         "certificate_deliveries": [
             {
                 "public": {

@@ -12,7 +12,7 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import astuple, replace
 from functools import cached_property
 from typing import TYPE_CHECKING
@@ -83,6 +83,7 @@ class AutomaticCertificates(Component):
         newest: The newest certificate of each name that this node holds.
         peers: The live members that have automatic certificates.
         received_at: When a certificate last arrived from one of them.
+        leaked: The names and versions that this edge is about to revoke. Its issuer sets them.
     """
 
     def __init__(
@@ -114,6 +115,7 @@ class AutomaticCertificates(Component):
 
         self.peers: list[CertificatePeer] = []
         self.received_at = -math.inf
+        self.leaked: Collection[tuple[str, int]] = ()
         self._versions: dict[str, int] = {}  # for this node's Inventory
         self._deliveries: list[JsonObject] = []
         # Their keys, by name, version and the recipient's key. Encrypting again would change them.
@@ -275,11 +277,20 @@ class AutomaticCertificates(Component):
             if name not in self._switch_at:
                 self._switch_at[name] = now + self._switch_delay_s(name)
             wait_s = self._switch_at[name] - now
+            if name in self._distrusted and self._is_leaked(old):
+                wait_s = 0.0
             if name in self._distrusted and wait_s > 0:
                 continue
             if schedule.may_switch(old.info, self.newest[name].info, wait_s, unix_s):
                 await self._switch(name, old, self.newest[name])
                 return
+
+    def _is_leaked(self, held: HeldCertificate) -> bool:
+        """Return whether an edge is about to revoke a certificate."""
+        name = held.public.name
+        reports = (peer.inventory.leaked for peer in self.peers if not peer.region)
+        is_reported = any((digest_of(name), held.version) in leaked for leaked in reports)
+        return is_reported or (name, held.version) in self.leaked
 
     def _switch_delay_s(self, name: str) -> float:
         node = self._context.node
@@ -290,7 +301,7 @@ class AutomaticCertificates(Component):
         )
 
     async def _switch(self, name: str, old: HeldCertificate, new: HeldCertificate) -> None:
-        """Use a new certificate, unless clients trust only the old one."""
+        """Use a new certificate, unless clients trust only the old one and that isn't revoked."""
         from gslb.control.certificates.acme.envelopes import loses_trust  # noqa: PLC0415 - see _exchange
 
         authorities = self._watcher.keys.authorities.get(self._plans.config.probe.ca)
@@ -298,7 +309,7 @@ class AutomaticCertificates(Component):
         reason = await asyncio.to_thread(loses_trust, _material(old), _material(new), authorities)
         if self.newest.get(name) is not new or self._in_use(name) is not old:
             return
-        if reason:
+        if reason and not self._is_leaked(old):
             self._distrusted[name] = reason
             self._switch_at[name] = time.monotonic() + TRUST_RECHECK_S
             return
@@ -348,7 +359,12 @@ class AutomaticCertificates(Component):
     def report(self) -> Mapping[str, object]:
         if not self._held_names:
             return {}
-        inventory = {"public_key": self._exchange.public_key, "versions": self._versions}
+        inventory: dict[str, object] = {
+            "public_key": self._exchange.public_key,
+            "versions": self._versions,
+        }
+        if self.leaked:
+            inventory["leaked"] = [[digest_of(name), version] for name, version in self.leaked]
         if not self._deliveries:
             return {INVENTORY.name: inventory}
         return {INVENTORY.name: inventory, DELIVERIES.name: self._deliveries}

@@ -138,6 +138,7 @@ class CertificateIssuer(Component):
         self._attempts: dict[str, OrderAttempt] = {}
         self._withdrawn: dict[str, int] = {}
         self._leaks: dict[tuple[str, int], Leak] = {}  # by name and version
+        certificates.leaked = self._leaks.keys()
         context.directory.restore("acme", self._restore)
 
         self._renewals: dict[str, _Renewal] = {}
@@ -180,7 +181,7 @@ class CertificateIssuer(Component):
         self._settings = saved.settings
         self._attempts = dict(saved.attempts)
         self._withdrawn = dict(saved.withdrawn)
-        self._leaks = {_key_of(leak.certificate): leak for leak in saved.leaks}
+        self._leaks.update({_key_of(leak.certificate): leak for leak in saved.leaks})
 
     def _save(self) -> None:
         leaks = list(self._leaks.values())

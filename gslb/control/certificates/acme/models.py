@@ -114,10 +114,12 @@ class Inventory:
         public_key: The node's X25519 key, for which private keys are encrypted.
         versions: The newest version by the digest of a name; 0 for none. An edge lists all names.
             A region node lists only those that it is waiting for.
+        leaked: The names and versions that an edge is about to revoke.
     """
 
     public_key: Encoded
     versions: Annotated[Mapping[Digest, Count], Entries(NAMES_MAX)]
+    leaked: Annotated[tuple[tuple[Digest, Count], ...], Entries(NAMES_MAX)] = ()
 
 
 @dataclass(frozen=True, slots=True)
