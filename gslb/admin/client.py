@@ -29,8 +29,8 @@ from gslb.balancer.own_address import is_loopback
 from gslb.common import logs
 from gslb.common.host_errors import describe_os_error
 from gslb.common.json_documents import JsonObject, from_json
-from gslb.common.outbound import tls_context
 from gslb.errors import GslbError
+from gslb.http.tls.outbound import tls_context
 from gslb.model import UNIX
 
 T = TypeVar("T")

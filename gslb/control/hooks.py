@@ -19,9 +19,10 @@ import aiohttp
 
 from gslb.common import json_documents
 from gslb.common.json_documents import JsonObject
-from gslb.common.outbound import proxy_for, tls_context
+from gslb.common.outbound import proxy_for
 from gslb.common.subprocesses import allow_unread_input, kill_process_group
 from gslb.errors import GslbError
+from gslb.http.tls.outbound import tls_context
 from gslb.model import Hook
 
 REPLY_MAX_BYTES = 1 << 20

@@ -20,8 +20,8 @@ from aiohttp.http import HttpProcessingError
 
 from gslb import __version__
 from gslb.common.json_documents import JsonObject
-from gslb.common.outbound import tls_context
 from gslb.errors import KubernetesError
+from gslb.http.tls.outbound import tls_context
 from gslb.kubernetes.documents import parse_document
 from gslb.kubernetes.protobuf_events import LENGTH_BYTES, METADATA_TYPE, namespace_of
 from gslb.model.units import host_port
@@ -73,6 +73,7 @@ class KubernetesClient:
         self._url = f"https://{host_port(host, int(port))}"
         self._account = Path(os.environ.get("GSLB_SERVICE_ACCOUNT", ACCOUNT_DIRECTORY))
         self.authority = ""
+        self._token = ""  # the last one, for a file that is empty while it is written
         self._session = aiohttp.ClientSession(
             timeout=aiohttp.ClientTimeout(connect=CONNECT_S, sock_read=SILENCE_MAX_S),
             headers={"User-Agent": f"gslb/{__version__}"},
@@ -192,9 +193,9 @@ class KubernetesClient:
         while True:
             # The kubelet replaces the CA and the token while the pod runs.
             tls = tls_context(str(self._account / "ca.crt"))
-            self.authority = (self._account / "ca.crt").read_text()
-            token = (self._account / "token").read_text().strip()
-            headers = {"Authorization": f"Bearer {token}", "Accept": media_type}
+            self.authority = (self._account / "ca.crt").read_text("latin-1")
+            self._token = (self._account / "token").read_text().strip() or self._token
+            headers = {"Authorization": f"Bearer {self._token}", "Accept": media_type}
             response = await self._session.get(
                 url, params=query, headers=headers, ssl=tls, allow_redirects=False
             )

@@ -49,7 +49,7 @@ _OPTIONS = {
 
 @dataclass(frozen=True, slots=True)
 class RedisTls:
-    """The TLS options of a Redis URL. See `tls_context` in common/outbound.py."""
+    """The TLS options of a Redis URL. See `tls_context` in http/tls/outbound.py."""
 
     ca: str | None
     certificate: str | None

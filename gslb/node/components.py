@@ -24,7 +24,7 @@ from gslb.control.balancing.sessions.component import SessionSync
 from gslb.control.certificates.acme.challenges import DnsChallenges
 from gslb.control.certificates.acme.component import AutomaticCertificates
 from gslb.control.certificates.acme.issuer import CertificateIssuer
-from gslb.control.certificates.component import CertificateWatcher
+from gslb.control.certificates.component import CertificateWatcher, files_in_use
 from gslb.control.cluster.nodes.component import NodeMonitor
 from gslb.control.cluster.nodes.host_resources import HostMonitor
 from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
@@ -97,6 +97,7 @@ from gslb.model import ServerKey, ZoneUpdates
 from gslb.node.first_checks import FirstChecks
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
+from gslb.runtime.handover import TLS_FILES
 from gslb.runtime.link import unpack
 from gslb.runtime.messages import FailedTasks
 from gslb.runtime.publisher import Publisher
@@ -133,6 +134,8 @@ class Components:
 
         # Read what the previous control process has left, before Plans clears `published`.
         last_totals = context.published.pop(TOTALS, None)
+        last_tls_files = context.published.pop(TLS_FILES, None)
+        self._last_tls_files = unpack(last_tls_files) if last_tls_files else None
 
         self.plans = Plans(context, publisher, self.plan_changed.send)
         self.store = ReportSync(context, self.plans, self.all)
@@ -427,7 +430,15 @@ class Components:
             self.signing.sign_config,
         )
         self.certificates = CertificateWatcher(
-            context.node, plans, (publisher.keys, self.prober.certify), self._probes
+            context.node,
+            plans,
+            (
+                publisher.keys,
+                self.prober.certify,
+                lambda keys: publisher.keep(TLS_FILES, files_in_use(keys)),
+            ),
+            self._probes,
+            self._last_tls_files,
         )
         self.automatic_certificates = AutomaticCertificates(
             context, plans, members, self.certificates, self.regions

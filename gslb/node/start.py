@@ -265,6 +265,7 @@ def open_node(options: NodeOptions, inherited: Inherited) -> NodeContext:
         old_workers=inherited.old_workers,
         old_workers_s=settings.old_workers_s,
         revisions=start.revisions,
+        published=inherited.published,
         admin_listen=settings.admin,
         admin_problem=admin_problem,
         restart=partial(os.kill, os.getpid(), signal.SIGUSR2) if settings.workers else None,

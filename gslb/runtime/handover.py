@@ -20,9 +20,11 @@ from gslb.model import UNIX
 from gslb.model.units import host_port
 from gslb.runtime.context import NodeContext
 from gslb.runtime.old_worker_table import OldWorkerTable
+from gslb.runtime.sealed_memory import SealedMemory
 from gslb.runtime.shared_memory import RateLimitMemory
 
 VARIABLE = "GSLB_HANDOVER"
+TLS_FILES = "tls_files"  # in `NodeContext.published`: the certificates and CAs that are in use
 
 Key = tuple[int, str]  # the type of a socket, and the address to which it is bound
 
@@ -47,6 +49,7 @@ class Inherited:
         rate_limits: The counters of the rate limits, which old and new workers share.
         dry_run: Whether this program should only check that it can start.
         admin_listen: The predecessor's admin address, even if it couldn't listen there.
+        published: What the predecessor's control process has left for the next one.
     """
 
     sockets: dict[Key, deque[socket.socket]] = field(default_factory=lambda: defaultdict(deque))
@@ -56,6 +59,7 @@ class Inherited:
     rate_limits: RateLimitMemory | None = None
     dry_run: bool = False
     admin_listen: str = ""
+    published: dict[str, SealedMemory] = field(default_factory=dict)
 
     def has(self, kind: int, host: str, port: int) -> bool:
         """Whether there is a socket of this address that is not taken yet."""
@@ -105,7 +109,12 @@ class Inherited:
 
 
 def descriptors(context: NodeContext) -> list[int]:
-    """Return the descriptors to hand over: the sockets, the lock and the shared tables."""
+    """Return the descriptors to hand over: sockets, the lock, shared tables and certificates."""
+    files = context.published.get(TLS_FILES)
+    return [*_own_descriptors(context), *([files.descriptor] if files else [])]
+
+
+def _own_descriptors(context: NodeContext) -> list[int]:
     sockets = dict.fromkeys(sock.fileno() for sock in context.sockets.every())
     tables = (context.scoreboard.old_workers, context.scoreboard.rate_limits)
     return [*sockets, context.directory.lock, *(table.descriptor for table in tables)]
@@ -113,7 +122,8 @@ def descriptors(context: NodeContext) -> list[int]:
 
 def pack(context: NodeContext, old_workers: tuple[int, ...], *, dry_run: bool) -> str:
     """Return the value of the environment variable, for the successor or for a dry run."""
-    *sockets, lock, table, rate_limits = descriptors(context)
+    *sockets, lock, table, rate_limits = _own_descriptors(context)
+    files = context.published.get(TLS_FILES)
     # Other versions of gslb read these keys, too, so they must not be renamed.
     return json.dumps(
         {
@@ -125,6 +135,7 @@ def pack(context: NodeContext, old_workers: tuple[int, ...], *, dry_run: bool) -
             "rate_limits": rate_limits,
             "dry_run": dry_run,
             "admin": context.admin_listen,
+            TLS_FILES: files.descriptor if files else None,
         }
     )
 
@@ -158,6 +169,9 @@ def unpack(environment: MutableMapping[str, str]) -> Inherited:
         os.set_inheritable(table, False)
         inherited.old_worker_table = OldWorkerTable(table)
         inherited.rate_limits = RateLimitMemory(values["rate_limits"])
+        if (files := values.get(TLS_FILES)) is not None:
+            os.set_inheritable(files, False)
+            inherited.published[TLS_FILES] = SealedMemory(files)
     except (ValueError, KeyError, TypeError, OSError) as error:
         raise NodeError(f"{VARIABLE} can't be used: {error}: start the node without it") from error
     return inherited

@@ -27,8 +27,8 @@ from redis.exceptions import RedisError
 from gslb.common.distance import NEXT_ADDRESS_S
 from gslb.common.keepalive import enable_keepalive
 from gslb.common.nat import HAIRPIN_REMEDY, local_address
-from gslb.common.outbound import tls_context
 from gslb.common.time_limit import TimeLimit
+from gslb.http.tls.outbound import tls_context
 from gslb.model.redis_url import ParsedRedisUrl
 from gslb.model.regions import OwnHost
 

@@ -306,6 +306,39 @@ def test_a_renewed_certificate_is_served_and_open_connections_go_on(secure):
     until(lambda: problem() == "", 15, "all is well again")
 
 
+@pytest.mark.usefixtures("restored")
+def test_a_broken_chain_stays_unused_when_processes_are_replaced(secure, tmp_path):
+    issuer = Authority(tmp_path, "issuer", secure.authority)
+    working, broken = (
+        issuer.issue("www.example.com", common_name=name) for name in ("working", "broken")
+    )
+    working.certificate.write_bytes(working.certificate.read_bytes() + issuer.file.read_bytes())
+    working.copy_to(secure.default)
+    until(lambda: secure.subject("www.example.com") == "working", 15, "the new certificate")
+    broken.copy_to(secure.default)
+
+    def keeps_it(replaced=frozenset()) -> None:
+        def is_refused():
+            status = secure.status()
+            ready = {one["pid"] for one in status["processes"] if one["ready"]}
+            is_reported = "lacks the intermediate" in str(status["certificates"])
+            return is_reported and len(secure.workers()) == 2 and ready.isdisjoint(replaced)
+
+        until(is_refused, 30, "the refusal")
+        assert secure.subject("www.example.com") == "working"
+
+    keeps_it()
+    for role in ("control", "worker"):
+        pids = {one["pid"] for one in secure.status()["processes"] if one["role"] == role}
+        for pid in pids:
+            os.kill(pid, signal.SIGKILL)
+        keeps_it(pids)
+    for command in ("reload", "restart"):
+        done = secure.box.gslb(command, "--node", secure.box.admin_url("eu-west"))
+        assert done.returncode == 0, done.stderr
+        keeps_it()
+
+
 def test_a_reload_adds_a_name(secure):
     node = "--node", secure.box.admin_url("eu-west")
     added = secure.authority.issue("added.example.com")

@@ -5,6 +5,7 @@ These checks are optional, since the key files of a region's nodes are usually n
 
 from __future__ import annotations
 
+import os
 import ssl
 from collections.abc import Iterator, Mapping, Sequence
 from types import MappingProxyType
@@ -26,6 +27,7 @@ from gslb.errors import ConfigError, TlsError
 from gslb.http.tls.contexts import set_ciphers
 from gslb.http.tls.material import CertificateInfo
 from gslb.model import KeyPair, Listener, ListenTls, ServerTls
+from gslb.model.redis_url import parse_redis_url
 
 _MISSING_CERTIFICATE_REMEDY = "its clients use HTTPS: add one with this name"
 
@@ -71,6 +73,7 @@ def check_keys(
         _check_listeners(
             source.document, ("balancer", "listen"), listen, checks, hosts, https_hosts
         )
+        _check_redis(source.document, ("balancer", "limits_redis"), region.balancer.limits_redis)
         for name, pool in region.balancer.pools.items():
             _check_pool(source.document, ("balancer", "pools", name), pool, checks)
     if main.model is None:
@@ -107,6 +110,27 @@ def _check_cluster(document: Document, cluster: ClusterFile, checks: KeyChecks) 
             _check_authorities(document, path, service.check.ca)
     for name, receiver in cluster.alerts.receivers.items():
         _check_authorities(document, ("alerts", "receivers", name), receiver.ca)
+    for url in cluster.state.redis:
+        _check_redis(document, ("state", "redis"), url)
+    _check_redis(document, ("state", "sessions_redis"), cluster.state.sessions_redis)
+
+
+def _check_redis(document: Document, path: KeyPath, url: str | None) -> None:
+    """Check the files in a Redis URL, if this host has them. A node starts without Redis."""
+    tls = parse_redis_url(url).tls if url else None
+    if tls is None:
+        return
+    from gslb.http.tls.loader import read_authorities, read_pair  # noqa: PLC0415 - see _check_authorities
+
+    try:
+        key = tls.key or tls.certificate
+        if tls.certificate and key and os.access(key, os.R_OK):
+            read_pair(KeyPair(tls.certificate, key))
+        error = read_authorities(tls.ca).defect if tls.ca and os.access(tls.ca, os.R_OK) else None
+    except TlsError as refusal:
+        error = refusal
+    if error is not None:
+        document.tolerate(path, str(error), error.remedy)
 
 
 def _failover_names(config: Config) -> dict[str, dict[str, str]]:
@@ -222,9 +246,12 @@ def _check_authorities(document: Document, path: KeyPath, ca: str | None, key: s
         from gslb.http.tls.loader import read_authorities  # noqa: PLC0415 - see above
 
         try:
-            read_authorities(ca)
+            defect = read_authorities(ca).defect
         except TlsError as error:
             document.add_at((*path, key), str(error), error.remedy)
+        else:
+            if defect is not None:
+                document.tolerate((*path, key), str(defect), defect.remedy)
 
 
 def _check_pair(

@@ -198,7 +198,7 @@ def _certificate_conflict(
         error = None
         for material in presented if by_nodes else ():
             error = error or verification_error(
-                material, read_authorities(ca) if ca else None, name
+                material, read_authorities(ca).pem if ca else None, name
             )
     except (TlsError, ssl.SSLError):
         # keys.py reports the files that can't be used.

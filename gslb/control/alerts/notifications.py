@@ -17,12 +17,12 @@ from urllib.parse import unquote, urlsplit
 
 from gslb.common import json_documents
 from gslb.common.json_documents import JsonObject
-from gslb.common.outbound import tls_context
 from gslb.common.tasks import SerialExecutor
 from gslb.config.schema.alerts import EmailSection, ReceiverSection
 from gslb.control.alerts import formats
 from gslb.control.alerts.models import Notification, ReceiverCounters
 from gslb.control.hooks import HookFailed, call, split_credentials
+from gslb.http.tls.outbound import tls_context
 from gslb.model import Hook
 from gslb.model.units import split_host_port
 

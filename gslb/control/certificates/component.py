@@ -2,10 +2,12 @@
 
 Workers never read these files. Control loads them, and sends the keys to the workers.
 
-A new certificate is refused if it is incomplete or doesn't match its key. It is also refused if it
-is worse than the previous one: if it has expired while the previous one hasn't, or if it lacks a
-name that clients use. The previous certificate then stays in use, and the log, an alert and
-`/status` show the error.
+A file that is provably broken never replaces a working one: it is unreadable, or worse than the
+previous one (http/tls/renewal.py), or it lacks a name that clients use. The previous one then stays
+in use until it expires, and the log, an alert and `/status` show the error. The next control process
+inherits it, also across a restart in place.
+
+A listener's `client_ca` grants access, so its readable CAs count even beside a damaged one.
 """
 
 from __future__ import annotations
@@ -18,29 +20,39 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from gslb.common.events import emit
 from gslb.common.file_stamp import FileStamp, file_stamp
 from gslb.config.compile.certificate_names import automatic_regions
 from gslb.control.certificates.changes import covered, https_hosts
 from gslb.control.certificates.models import CertificateFile, CertificatesStatus
+from gslb.control.certificates.outbound import OutboundWatcher
 from gslb.control.certificates.problems import DAY_S, CertificateUse, expiring_certificates
 from gslb.control.health.probes import Probes
 from gslb.control.plans.component import Plans
 from gslb.errors import TlsError
 from gslb.health.probing.runner import name_of as target_name
 from gslb.http.tls.material import CertificateInfo, CertifiedKey, TlsSecrets
+from gslb.http.tls.pem import OnlyComments
 from gslb.model import KeyPair, Plan
 from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
 
+if TYPE_CHECKING:
+    from gslb.http.tls.renewal import RenewalCheck
+
 CHECK_INTERVAL_S = 2.0
+# A refused certificate may become usable without a change: by the time, or by its permissions.
+RETRY_INTERVAL_S = 10.0
 EXPIRES_SOON_S = 14 * DAY_S
 NAMES_SHOWN_MAX = 5
 
 K = TypeVar("K", KeyPair, str)  # a certificate with its key, or the path of a CA file
 V = TypeVar("V")
+# The contents in use by the paths of their files: a chain, its key and the passphrase, or CAs.
+# Other versions of gslb read this, too, so it has only built-in types.
+FilesInUse = Mapping[tuple[str, ...], tuple[bytes, ...]]
 
 log = logging.getLogger("gslb.control")
 
@@ -54,6 +66,7 @@ class CertificateWatcher(Component):
         receivers: Callbacks that are called with `keys` after every change.
         probes: The node's health checks. The certificates that their targets present are checked
             for expiry, too.
+        inherited: The result of `files_in_use` in the previous control process.
 
     Attributes:
         keys: The certificates, keys and CAs that are currently in use.
@@ -66,11 +79,14 @@ class CertificateWatcher(Component):
         plans: Plans,
         receivers: Sequence[Callable[[TlsSecrets], None]],
         probes: Sequence[Probes],
+        inherited: FilesInUse | None = None,
     ) -> None:
         self._node = node
         self._plans = plans
         self._receivers = receivers
         self._probes = probes
+        self._inherited = inherited or {}
+        self._outbound = OutboundWatcher()
         self.keys = TlsSecrets()
         self.errors: dict[KeyPair | str, str] = {}
 
@@ -79,10 +95,14 @@ class CertificateWatcher(Component):
         # The host names that clients use.
         self._hosts: frozenset[str] = frozenset()
         self._ca_paths: set[str] = set()
+        self._client_ca_paths: set[str] = set()
         self._unreported_regions: frozenset[str] = frozenset()
 
         # The stamps of the files when they were last read, to detect changes.
         self._file_stamps: dict[KeyPair | str, tuple[FileStamp | None, ...]] = {}
+        # The files whose contents aren't in use. They are tried again, even without a change.
+        self._refused: set[KeyPair | str] = set()
+        self._retry_at = 0.0
 
     async def run(self) -> None:
         while True:
@@ -90,6 +110,8 @@ class CertificateWatcher(Component):
             if self._users:
                 await asyncio.to_thread(_read_ahead, tuple(self._users))
             self._reload_changed()
+            if self._outbound.files:
+                await asyncio.to_thread(self._outbound.refresh)
 
     def configure(self, plan: Plan) -> None:
         """Load the files that the Plan names."""
@@ -100,6 +122,7 @@ class CertificateWatcher(Component):
         self._unreported_regions = config.mirrors.union(automatic_regions(config))
 
         self._find_files(plan)
+        self._outbound.configure(config, plan)
 
         # Forget the files that the Plan no longer names.
         wanted: set[KeyPair | str] = {*self._users, *self._ca_paths}
@@ -107,10 +130,13 @@ class CertificateWatcher(Component):
             key: stamp for key, stamp in self._file_stamps.items() if key in wanted
         }
         self.errors = {key: error for key, error in self.errors.items() if key in wanted}
+        self._refused &= wanted
+        self._retry_at = 0.0
 
         # The previous keys stay until the next check. Workers need them until they have the Plan,
         # and a listener that changes to `certificates: auto` takes them over.
         self._reload_changed(keep_unused=True)
+        self._inherited = {}
 
     def _find_files(self, plan: Plan) -> None:
         """Collect the key pairs with their users, and the CA files."""
@@ -122,12 +148,14 @@ class CertificateWatcher(Component):
         checks += [service.check for service in config.services.values()]
         authorities += [check.ca for check in checks if check is not None]
 
+        self._client_ca_paths = set()
         listeners = [(listener.address, listener.tls) for listener in plan.listeners]
         for user, tls in (*listeners, ("the admin address", config.admin.tls)):
             if tls is not None:
                 for pair in tls.pairs:
                     users.setdefault(pair, []).append(user)
                 authorities.append(tls.client_ca)
+                self._client_ca_paths.add(tls.client_ca)
 
         pools = plan.balancer.pools if plan.balancer is not None else {}
         for pool in pools.values():
@@ -144,29 +172,52 @@ class CertificateWatcher(Component):
         if not self._users and not self._ca_paths and self.keys == TlsSecrets():
             return
 
-        from gslb.http.tls.loader import read_authorities  # noqa: PLC0415 - 17 MB that others do not need
+        from gslb.http.tls.renewal import RenewalCheck  # noqa: PLC0415 - 17 MB that others do not need
 
         pairs = {pair: key for pair, key in self.keys.pairs.items() if pair in self._users}
         authorities = {
             path: pem for path, pem in self.keys.authorities.items() if path in self._ca_paths
         }
 
-        now = time.time()
-        for pair in self._users:
-            files = (pair.certificate, pair.key, pair.passphrase_file)
-            self._reload_if_changed(pairs, pair, files, partial(self._read_pair, pairs, now))
+        self._inherit(pairs, authorities)
+
         for path in self._ca_paths:
-            self._reload_if_changed(authorities, path, (path,), read_authorities)
+            read = partial(self._read_authorities, self._file_stamps.get(path))
+            self._reload_if_changed(authorities, path, (path,), read, retry=True)
+
+        retry = time.monotonic() >= self._retry_at
+        if retry:
+            self._retry_at = time.monotonic() + RETRY_INTERVAL_S
+        check = RenewalCheck(time.time(), authorities.get(self._plans.config.probe.ca))
+        read_pair = partial(self._read_pair, pairs, check)
+        for pair in self._users:
+            self._reload_if_changed(pairs, pair, _paths(pair), read_pair, retry=retry)
 
         if keep_unused:
             pairs = {**self.keys.pairs, **pairs}
         if pairs != self.keys.pairs or authorities != self.keys.authorities:
-            # Read the refused files again at the next check. A certificate that has just been
-            # loaded may cover the names that they lack.
-            for refused in self.errors:
-                self._file_stamps.pop(refused, None)
+            # A certificate that has just been loaded may cover the names that a refused one lacks.
+            self._retry_at = 0.0
 
         self._distribute(replace(self.keys, pairs=pairs, authorities=authorities))
+
+    def _inherit(self, pairs: dict[KeyPair, CertifiedKey], authorities: dict[str, bytes]) -> None:
+        """Add what the previous control process used, if the files now have something else."""
+        if not self._inherited:
+            return
+        from gslb.http.tls.certificates import parse_pair  # noqa: PLC0415 - 17 MB that others do not need
+        from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - the same
+
+        for path in self._ca_paths:
+            if contents := self._inherited.get((path,)):
+                authorities[path] = contents[0]
+        for pair in self._users:
+            if contents := self._inherited.get(_paths(pair)):
+                with contextlib.suppress(TlsError):
+                    if read_pair(pair).certificate == contents[0]:
+                        continue
+                with contextlib.suppress(TlsError):
+                    pairs[pair] = parse_pair(*contents).material
 
     def set_automatic(self, certificates: tuple[CertifiedKey, ...]) -> None:
         """Set the certificates of the listeners with `certificates: auto`."""
@@ -183,66 +234,104 @@ class CertificateWatcher(Component):
                 receive(keys)
 
     def _read_pair(
-        self, pairs: Mapping[KeyPair, CertifiedKey], now: float, pair: KeyPair
-    ) -> CertifiedKey:
-        """Read the files of `pair`.
+        self,
+        pairs: Mapping[KeyPair, CertifiedKey],
+        check: RenewalCheck,
+        pair: KeyPair,
+        old: CertifiedKey | None,
+    ) -> tuple[CertifiedKey, TlsError | None]:
+        """Return the certificate in the files of `pair`, and its defect if it is used despite one.
 
         Raises:
-            TlsError: They are invalid, or worse for HTTPS clients than their entry in `pairs`.
+            TlsError: They are invalid, or worse for HTTPS clients than `old`.
         """
-        from gslb.http.tls.certificates import expired  # noqa: PLC0415 - 17 MB that others do not need
-        from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - the same
+        from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - 17 MB that others do not need
 
         new = read_pair(pair)
-        old = pairs.get(pair)
         if old is None:
-            return new
+            return new, None
+        error = check.error(old, new) or self._lost_names(pairs, pair, new)
+        if error is None:
+            return new, None
+        error = TlsError(f"{pair.certificate} {error}", error.remedy)
+        if check.is_valid(old):
+            raise error
+        return new, error
 
-        # Never replace a valid certificate with an expired one.
-        error = expired(new.facts, now)
-        if error is not None and expired(old.facts, now) is None:
-            raise TlsError(f"{pair.certificate} {error}", error.remedy)
-
-        # A certificate may drop a name only if clients don't use it, or another one covers it.
+    def _lost_names(
+        self, pairs: Mapping[KeyPair, CertifiedKey], pair: KeyPair, new: CertifiedKey
+    ) -> TlsError | None:
+        """A certificate may drop a name only if clients don't use it, or another one covers it."""
+        old = pairs[pair]
         if set(old.facts.names) <= set(new.facts.names):
-            return new
+            return None
         others = [key.facts for other, key in pairs.items() if other != pair]
-        uncovered_hosts = covered(self._hosts, [old.facts]) - covered(
-            self._hosts, [new.facts, *others]
-        )
-        if uncovered_hosts:
-            names = ", ".join(sorted(uncovered_hosts)[:NAMES_SHOWN_MAX])
-            text = f"{pair.certificate} is no longer valid for {names}"
-            raise TlsError(text, "reissue it with all names")
-        return new
+        lost = covered(self._hosts, [old.facts]) - covered(self._hosts, [new.facts, *others])
+        if not lost:
+            return None
+        names = ", ".join(sorted(lost)[:NAMES_SHOWN_MAX])
+        return TlsError(f"is no longer valid for {names}", "reissue it with all names")
+
+    def _read_authorities(
+        self, last_stamp: object, path: str, old: bytes | None
+    ) -> tuple[bytes, TlsError | None]:
+        """Return the CAs in a file, and its defect if it is used despite one. Raises TlsError."""
+        from gslb.http.tls.loader import read_authorities  # noqa: PLC0415 - 17 MB that others do not need
+
+        # A file that has changed since the last check may still be being written.
+        applies_removals = path in self._client_ca_paths and last_stamp == self._file_stamps[path]
+        try:
+            new = read_authorities(path)
+        except OnlyComments as error:
+            if applies_removals:
+                return b"", error
+            raise
+        if new.defect is not None and old is not None and not applies_removals:
+            raise new.defect.with_traceback(None)
+        return new.pem, new.defect
 
     def _reload_if_changed(
-        self, loaded: dict[K, V], key: K, files: tuple[str, ...], read: Callable[[K], V]
+        self,
+        loaded: dict[K, V],
+        key: K,
+        files: tuple[str, ...],
+        read: Callable[[K, V | None], tuple[V, TlsError | None]],
+        *,
+        retry: bool,
     ) -> None:
-        """Set `loaded[key]` to `read(key)` if `files` have changed, unless it raises TlsError."""
+        """Update `loaded[key]` if `files` have changed, or with `retry` if they were refused."""
         stamp = tuple(file_stamp(path) for path in files)
-        if self._file_stamps.get(key) == stamp:
+        if self._file_stamps.get(key) == stamp and not (retry and key in self._refused):
             return
-
         self._file_stamps[key] = stamp
 
         previous = loaded.get(key)
-        name = key if isinstance(key, str) else key.certificate
         try:
-            loaded[key] = read(key)
+            loaded[key], defect = read(key, previous)
         except TlsError as error:
-            self.errors[key] = f"{error} ({error.remedy})"
+            outcome = "the previous one stays in use"
             if previous is None:
-                text = f"{self.errors[key]}; there is no previous one to use"
-            else:
-                text = f"{self.errors[key]}; the previous one stays in use"
-            emit(log, "certificate", name, "refused", text, level=logging.ERROR)
+                outcome = "there is no previous one to use"
+            self._report(key, error, outcome)
+            self._refused.add(key)
             return
 
+        self._refused.discard(key)
+        if defect is not None:
+            outcome = "it is in use, because the previous one has expired"
+            if isinstance(key, str):
+                outcome = "only its readable certificates are trusted"
+            self._report(key, defect, outcome)
         # The first load of a file isn't an event. A recovery or a change of its contents is.
-        had_error = self.errors.pop(key, None) is not None
-        if had_error or previous not in (None, loaded[key]):
+        elif self.errors.pop(key, None) is not None or previous not in (None, loaded[key]):
+            name = _file_of(key)
             emit(log, "certificate", name, "applied", f"{name} was reloaded", level=logging.INFO)
+
+    def _report(self, key: KeyPair | str, error: TlsError, outcome: str) -> None:
+        text = f"{error} ({error.remedy}); {outcome}"
+        if self.errors.get(key) != text:
+            emit(log, "certificate", _file_of(key), "refused", text, level=logging.ERROR)
+        self.errors[key] = text
 
     # Status and metrics
 
@@ -255,7 +344,7 @@ class CertificateWatcher(Component):
                     yield user, _metric_name(pair, key), key.facts
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
-        for error in self.errors.values():
+        for error in dict.fromkeys((*self.errors.values(), *self._outbound.errors)):
             headline = f"{self._node} can't use new certificate files"
             yield Problem("certificate_renewal", Subject(node=self._node), headline, (error,))
 
@@ -296,6 +385,24 @@ class CertificateWatcher(Component):
         if key is not None and not problem and key.facts.expires - now < EXPIRES_SOON_S:
             problem = f"{_describe_expiry(key.facts.expires - now)}: renew it"
         return CertificateFile(certificate=pair.certificate, problem=problem)
+
+
+def files_in_use(keys: TlsSecrets) -> FilesInUse:
+    """Return what the next control process needs to go on with these keys."""
+    files: dict[tuple[str, ...], tuple[bytes, ...]] = {
+        (path,): (pem,) for path, pem in keys.authorities.items()
+    }
+    for pair, material in keys.pairs.items():
+        files[_paths(pair)] = material.certificate, material.key, material.passphrase
+    return files
+
+
+def _paths(pair: KeyPair) -> tuple[str, ...]:
+    return pair.certificate, pair.key, pair.passphrase_file
+
+
+def _file_of(key: KeyPair | str) -> str:
+    return key if isinstance(key, str) else key.certificate
 
 
 def _read_ahead(pairs: Iterable[KeyPair]) -> None:

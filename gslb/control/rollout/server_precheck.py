@@ -372,5 +372,5 @@ def _read_keys(settings: Collection[ServerTls]) -> TlsSecrets:
             if tls.pair is not None:
                 pairs[tls.pair] = read_pair(tls.pair)
             if tls.ca:
-                authorities[tls.ca] = read_authorities(tls.ca)
+                authorities[tls.ca] = read_authorities(tls.ca).pem
     return TlsSecrets(pairs, authorities)

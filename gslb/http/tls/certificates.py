@@ -7,52 +7,149 @@ get the results (see material.py).
 
 from __future__ import annotations
 
-import re
-from collections.abc import Hashable
+import warnings
+from collections.abc import Hashable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from typing import NamedTuple
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey
-from cryptography.hazmat.primitives.serialization import (
-    Encoding,
-    PublicFormat,
-    load_pem_private_key,
-)
+from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from gslb.errors import TlsError
-from gslb.http.tls.material import CertificateInfo
+from gslb.http.tls.material import CertificateInfo, CertifiedKey
+from gslb.http.tls.pem import CERTIFICATE, CERTIFICATES, KEYS, Block, find_blocks
 
 CHAIN_MAX = 16  # certificates in one file
-AUTHORITIES_MAX = 1000
-_BLOCKS = re.compile(rb"-----BEGIN ([^-\r\n]{1,64})-----").findall
+KEYS_MAX = 16
+# `cryptography` parses the fields of a certificate when they are used, and then raises these.
+MALFORMED = (
+    ValueError,
+    TypeError,
+    UnsupportedAlgorithm,
+    x509.InvalidVersion,
+    x509.DuplicateExtension,
+    x509.UnsupportedGeneralNameType,
+)
+
+# Several public roots have the serial number 0, and operators can do nothing about that.
+warnings.filterwarnings("ignore", "Parsed a serial number", module=__name__)
 
 
-def facts(certificate: bytes, key: bytes, passphrase: bytes | None) -> CertificateInfo:
-    """Check a certificate and its key, and return the certificate's names and dates.
+@dataclass(frozen=True, slots=True)
+class ChainMember:
+    """A certificate of a chain, and its block in the strict form."""
+
+    certificate: x509.Certificate
+    pem: bytes = field(repr=False)
+
+
+class ParsedPair(NamedTuple):
+    """A certificate chain with its key.
+
+    `kind` is equal for pairs that differ only in the leaf's names, dates and numbers. It is None
+    for an unusual pair.
+    """
+
+    material: CertifiedKey
+    kind: Hashable
+
+
+def parse_pair(certificate: bytes, key: bytes, passphrase: bytes = b"") -> ParsedPair:
+    """Parse a chain and its key, and write both as OpenSSL expects them.
 
     A certificate that has expired or is not valid yet is not an error here, because a node may have
     no other (see `expired`).
 
     Args:
-        certificate: The chain in PEM, with the server's own certificate first (RFC 8446 §4.4.2).
-        key: The private key in PEM.
-        passphrase: The passphrase of the key; None if it is not encrypted.
+        certificate: A PEM file with the chain, in any order. The leaf is the certificate of the key.
+        key: A PEM file with the private key, which may be the same file.
+        passphrase: The passphrase of the key, if it is encrypted.
 
     Raises:
         TlsError: The certificate or the key is invalid, or they don't match.
     """
-    chain = _parse_certificates(certificate, CHAIN_MAX)
-    if not chain:
-        raise TlsError(
-            "contains no certificate",
-            "write it in PEM, -----BEGIN CERTIFICATE-----, the server's own first",
-        )
-    leaf = chain[0]
-    public = leaf.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-    if _public_key_of(key, passphrase) != public:
-        remedy = "write the key with which the certificate was requested"
-        raise TlsError("is not the key of its certificate", remedy, "key")
+    members = parse_chain(certificate)
+    keys = find_blocks(key, KEYS, "key")
+    try:
+        leaf, block = _find_leaf(members, keys[:KEYS_MAX], passphrase)
+        info = _describe(leaf.certificate)
+    except MALFORMED as error:
+        message = f"contains a certificate that can't be read: {_first_line(error)}"
+        raise TlsError(message, "have it issued again") from None
+    rest = b"".join(member.pem for member in _issuers_in_order(leaf, members))
+    material = CertifiedKey(leaf.pem + rest, block.pem, passphrase, info)
+    return ParsedPair(material, _kind_of(leaf.certificate, block, rest))
+
+
+def parse_chain(data: bytes) -> list[ChainMember]:
+    """Return the different certificates in a PEM file, in its order. Raises TlsError."""
+    blocks = find_blocks(data, CERTIFICATES, "certificate")
+    if len(blocks) > CHAIN_MAX:
+        raise TlsError(f"holds {len(blocks)} certificates", f"{CHAIN_MAX} at most")
+    members = []
+    for block in blocks:
+        der = _first_element(block.der)  # without the trust settings that may follow
+        try:
+            certificate = x509.load_der_x509_certificate(der)
+        except MALFORMED:
+            raise block.error("certificate") from None
+        members.append(ChainMember(certificate, Block(CERTIFICATE, der).pem))
+    return members
+
+
+def _first_element(der: bytes) -> bytes:
+    """Return the first element of DER data, if its length has the long form (X.690 §8.1.3.5)."""
+    start = 2 + (int.from_bytes(der[1:2]) & 0x7F)
+    return der[: start + int.from_bytes(der[2:start])]
+
+
+def _find_leaf(
+    members: Sequence[ChainMember], keys: Sequence[Block], passphrase: bytes
+) -> tuple[ChainMember, Block]:
+    """Return the first key that has a certificate, with the first of those. Raises TlsError."""
+    for block in keys:
+        public = _public_key_of(block, passphrase or None)
+        for member in members:
+            # With the key of its CA by mistake, a listener would present the CA's certificate.
+            if _has_key(member, public) and (member is members[0] or not _issues(member, members)):
+                return member, block
+    remedy = "write the key with which the certificate was requested"
+    raise TlsError("is not the key of its certificate", remedy, "key")
+
+
+def _has_key(member: ChainMember, public: PublicKeyTypes) -> bool:
+    with suppress(UnsupportedAlgorithm):
+        return member.certificate.public_key() == public
+    return False
+
+
+def _issues(issuer: ChainMember, members: Sequence[ChainMember]) -> bool:
+    """Return whether another one of `members` names `issuer` as its issuer."""
+    with suppress(*MALFORMED):
+        name = issuer.certificate.subject
+        return any(one is not issuer and one.certificate.issuer == name for one in members)
+    return False
+
+
+def _issuers_in_order(leaf: ChainMember, members: Sequence[ChainMember]) -> list[ChainMember]:
+    """Return the other certificates, each after the one that it certifies (RFC 5246 §7.4.2).
+
+    Those that certify none come last. Nothing is dropped, because only clients know what they need.
+    """
+    chain = [leaf]
+    rest = [member for member in members if member is not leaf]
+    for certified in chain if len(rest) > 1 else ():  # it grows meanwhile
+        chain += [member for member in rest if _issues(member, [certified])]
+        rest = [member for member in rest if member not in chain]
+    return [*chain[1:], *rest]
+
+
+def _describe(leaf: x509.Certificate) -> CertificateInfo:
     return CertificateInfo(
         _subject_names(leaf),
         leaf.not_valid_before_utc.timestamp(),
@@ -61,32 +158,17 @@ def facts(certificate: bytes, key: bytes, passphrase: bytes | None) -> Certifica
     )
 
 
-def kind_of(certificate: bytes, key: bytes) -> Hashable:
-    """Return the kinds of PEM blocks, keys and signatures in two valid files.
-
-    Returns None if a kind is unsupported, or if the key is encrypted.
-    """
-    if b"ENCRYPTED" in key:
+def _kind_of(leaf: x509.Certificate, key: Block, issuers: bytes) -> Hashable:
+    if key.encryption or "ENCRYPTED" in key.label:
         return None
-    kinds: list[Hashable] = [*_BLOCKS(certificate), *_BLOCKS(key)]
-    for member in _parse_certificates(certificate, CHAIN_MAX):
-        try:
-            public = member.public_key()
-        except (ValueError, UnsupportedAlgorithm):
-            return None
-        curve = getattr(getattr(public, "curve", None), "name", "")
-        kinds.append(
-            (member.signature_algorithm_oid, type(public), getattr(public, "key_size", 0), curve)
-        )
-    return tuple(kinds)
-
-
-def check_authorities(pem: bytes) -> None:
-    """Raise TlsError unless `pem` contains certificates."""
-    if not _parse_certificates(pem, AUTHORITIES_MAX):
-        raise TlsError(
-            "contains no certificate", "write the authorities' certificates in PEM", "ca"
-        )
+    try:
+        _ = leaf.subject, leaf.issuer, leaf.extensions  # OpenSSL may refuse them, too
+    except MALFORMED:
+        return None
+    public = leaf.public_key()
+    curve = getattr(getattr(public, "curve", None), "name", "")
+    algorithms = leaf.signature_algorithm_oid, leaf.public_key_algorithm_oid
+    return *algorithms, getattr(public, "key_size", 0), curve, key.label, issuers
 
 
 def expired(info: CertificateInfo, now: float) -> TlsError | None:
@@ -105,41 +187,24 @@ def day(unix_s: float) -> str:
     return datetime.fromtimestamp(unix_s, UTC).strftime("%Y-%m-%d")
 
 
-def _parse_certificates(pem: bytes, count_max: int) -> list[x509.Certificate]:
-    """Parse the certificates in `pem`. Raise TlsError if one is invalid, or too many."""
-    if b"-----BEGIN CERTIFICATE-----" not in pem:
-        return []
-    try:
-        certificates = x509.load_pem_x509_certificates(pem)
-    except ValueError as error:
-        raise TlsError(
-            f"contains a certificate that can't be read: {_first_line(error)}", "write it in PEM"
-        ) from None
-    if len(certificates) > count_max:
-        raise TlsError(f"holds {len(certificates)} certificates", f"{count_max} at most")
-    return certificates
-
-
 def _subject_names(certificate: x509.Certificate) -> tuple[str, ...]:
     """Return the subject alternative names, or else the common name (RFC 6125 §6.4.4)."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (x509.ExtensionNotFound, ValueError):
+    except (x509.ExtensionNotFound, *MALFORMED):
         common = certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
         return tuple(str(attribute.value) for attribute in common[:1])
     addresses = [str(address) for address in names.get_values_for_type(x509.IPAddress)]
     return (*names.get_values_for_type(x509.DNSName), *addresses)
 
 
-def _public_key_of(key: bytes, passphrase: bytes | None) -> bytes:
-    """Return the public key for a private key, in DER. Raises TlsError."""
-    if b"PRIVATE KEY-----" not in key:
-        raise TlsError(
-            "contains no private key", "write the key in PEM, -----BEGIN PRIVATE KEY-----", "key"
-        )
+def _public_key_of(key: Block, passphrase: bytes | None) -> PublicKeyTypes:
+    """Return the public key for a private key. Raises TlsError."""
+    if not key.der:
+        raise key.error("key")
     try:
         # Proving that an RSA key's factors are prime would take 50 ms per certificate and start.
-        private = load_pem_private_key(key, passphrase, unsafe_skip_rsa_key_validation=True)
+        private = load_pem_private_key(key.pem, passphrase, unsafe_skip_rsa_key_validation=True)
         if isinstance(private, RSAPrivateKey):
             _check_rsa_numbers(private)
     except TypeError as error:  # a passphrase is missing, or is given for a key without encryption
@@ -152,14 +217,12 @@ def _public_key_of(key: bytes, passphrase: bytes | None) -> bytes:
         if passphrase is not None:
             remedy = "write its passphrase there, as the only line"
             raise TlsError("does not decrypt the key", remedy, "passphrase_file") from error
-        raise TlsError(
-            f"contains a key that can't be read: {_first_line(error)}", "write it in PEM", "key"
-        ) from error
+        raise key.error("key") from error
     except UnsupportedAlgorithm as error:
         raise TlsError(
             f"contains a key of an unknown kind: {_first_line(error)}", "use RSA or ECDSA", "key"
         ) from error
-    return private.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    return private.public_key()
 
 
 def _check_rsa_numbers(key: RSAPrivateKey) -> None:

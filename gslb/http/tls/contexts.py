@@ -37,10 +37,10 @@ from functools import lru_cache, partial
 from typing import Generic, TypeVar
 
 from gslb.common import linux
-from gslb.common.outbound import new_client_context
 from gslb.errors import TlsError
 from gslb.http.tls.client_hello import offers_tls_1_3
 from gslb.http.tls.material import CertificateInfo, CertifiedKey, TlsSecrets
+from gslb.http.tls.pem import TRUSTED_CERTIFICATE
 from gslb.model import ListenTls, ServerTls
 from gslb.model.listeners import DEFAULT_CIPHERS
 
@@ -206,7 +206,7 @@ class TlsTerminator:
         if tls.client_ca:
             is_required = tls.requires_client_certificate
             context.verify_mode = ssl.CERT_REQUIRED if is_required else ssl.CERT_OPTIONAL
-            _load_authorities(context, keys.authorities.get(tls.client_ca))
+            load_authorities(context, keys.authorities.get(tls.client_ca))
 
 
 def set_ciphers(context: ssl.SSLContext, ciphers: str) -> None:
@@ -222,6 +222,19 @@ def set_ciphers(context: ssl.SSLContext, ciphers: str) -> None:
             ) from None
 
 
+def new_client_context() -> ssl.SSLContext:
+    """Return a context that verifies the server, and trusts no CA yet.
+
+    `ssl.create_default_context` is unsuitable: since Python 3.13, it refuses a CA without the key
+    usage extension, which is what `openssl req -x509` creates.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    # Without this flag, OpenSSL trusts an intermediate certificate only together with its root.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    return context
+
+
 def client_context(tls: ServerTls, keys: TlsSecrets, alpn: str = HTTP) -> ssl.SSLContext:
     """Create the context for connections to a pool's servers, offering `alpn`.
 
@@ -235,7 +248,7 @@ def client_context(tls: ServerTls, keys: TlsSecrets, alpn: str = HTTP) -> ssl.SS
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     elif tls.ca:
-        _load_authorities(context, keys.authorities.get(tls.ca))
+        load_authorities(context, keys.authorities.get(tls.ca))
     else:
         context.load_default_certs()
 
@@ -288,14 +301,14 @@ def check_key_pair(material: CertifiedKey) -> None:
 
 
 def verification_error(
-    material: CertifiedKey, authorities: bytes | None, name: str
+    material: CertifiedKey, authorities: bytes | None, name: str | None
 ) -> ssl.SSLCertVerificationError | None:
     """Verify a certificate as a client would, with a handshake in memory.
 
     Args:
         material: The server's certificate and key.
         authorities: The trusted CAs in PEM; None for those of this system.
-        name: The server name that the client requests.
+        name: The server name that the client requests; None to verify only the chain.
 
     Returns:
         Why the client rejects the certificate, or None if it accepts it.
@@ -306,10 +319,11 @@ def verification_error(
     """
     server_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     verifying_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    verifying_context.check_hostname = name is not None
     load_pair(server_context, material)
     if authorities is None:
         verifying_context.load_default_certs()
-    _load_authorities(verifying_context, authorities)
+    load_authorities(verifying_context, authorities)
 
     # Connect both sides through memory. The client has seen the certificate after its second step.
     to_server = ssl.MemoryBIO()
@@ -359,16 +373,20 @@ def _as_file(data: bytes) -> Iterator[str]:
         os.close(descriptor)
 
 
-def _load_authorities(context: ssl.SSLContext, pem: bytes | None) -> None:
-    """Make `context` trust the certificate authorities in `pem`. Raises TlsError."""
+def load_authorities(context: ssl.SSLContext, pem: bytes | None) -> None:
+    """Make `context` trust the certificate authorities from loader.py. Raises TlsError."""
     # Without authorities, nothing is trusted, so every certificate is refused.
-    if pem is None:
+    if not pem:
         return
 
     # Without this flag, OpenSSL trusts an intermediate certificate only together with its root.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
-        context.load_verify_locations(cadata=pem.decode("ascii", "replace"))
+        if TRUSTED_CERTIFICATE.encode() in pem:  # Python reads these only from a file
+            with _as_file(pem) as path:
+                context.load_verify_locations(path)
+        else:
+            context.load_verify_locations(cadata=pem.decode("ascii"))
     except ssl.SSLError as error:
         raise TlsError(
             f"authorities are refused by OpenSSL: {error.reason}", "write them in PEM", "ca"

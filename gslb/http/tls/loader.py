@@ -1,42 +1,55 @@
-"""Reads certificates and keys from their sources, and checks them.
+"""Reads certificates, keys and CAs from their files, and checks them.
 
-Validation and control use this module. A source is read again only if it has changed. Importing
-this module loads `cryptography` (17 MB), so processes without TLS don't import it.
+`gslb check`, a start, a reload and a renewal all read them here, and OpenSSL gets only the results.
+A file is read again only if it has changed. Importing this module loads `cryptography` (17 MB), so
+processes without TLS don't import it.
 """
 
 from __future__ import annotations
 
 import os
+import ssl
+from codecs import BOM_UTF8
 from collections.abc import Hashable
+from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
 
 from gslb.common.file_stamp import file_stamp
 from gslb.errors import TlsError
-from gslb.http.tls.certificates import check_authorities, facts, kind_of
-from gslb.http.tls.contexts import check_key_pair
+from gslb.http.tls.certificates import ParsedPair, parse_pair
+from gslb.http.tls.contexts import check_key_pair, load_authorities
 from gslb.http.tls.material import CertificateSource, CertifiedKey
+from gslb.http.tls.pem import CERTIFICATES, find_blocks
 
 FILE_BYTES_MAX = 4 << 20
 USUAL_BYTES = 16_384
 PASSPHRASE_BYTES_MAX = 1024
 CERTIFICATES_KEPT_MAX = 16_384
+AUTHORITY_FILES_KEPT_MAX = 256
 KINDS_MAX = 256
-_UNENCRYPTED = b""
-_accepted_kinds: set[Hashable] = (
-    set()
-)  # the kinds of certificates and keys that OpenSSL has accepted
+
+# The kinds of certificates that OpenSSL has accepted, and the sources that have been read.
+_accepted_kinds: set[Hashable] = set()
+_known_sources: set[CertificateSource] = set()
 
 
-def stamp_of(source: CertificateSource) -> Hashable:
-    """Return a value that changes when the source changes, or becomes unreadable."""
-    paths = [path for path in (source.certificate, source.key, source.passphrase_file) if path]
-    return tuple((file_stamp(path), os.access(path, os.R_OK)) for path in paths)
+@dataclass(frozen=True, slots=True)
+class Authorities:
+    """The usable certificates of a CA file in PEM, and the error for the first unusable one."""
+
+    pem: bytes
+    defect: TlsError | None = None
+
+
+def _stamp_of(*paths: str) -> Hashable:
+    """Return a value that changes when one of the files changes, or becomes unreadable."""
+    return tuple((file_stamp(path), os.access(path, os.R_OK)) for path in paths if path)
 
 
 def read_pair(source: CertificateSource) -> CertifiedKey:
     """Read and check a certificate and its key. Raises TlsError, which names the file."""
-    return _read_once(source, stamp_of(source))
+    return _read_once(source, _stamp_of(source.certificate, source.key, source.passphrase_file))
 
 
 @lru_cache(CERTIFICATES_KEPT_MAX)
@@ -45,43 +58,76 @@ def _read_once(source: CertificateSource, stamp: Hashable) -> CertifiedKey:
     del stamp
     certificate = _read_file(source.certificate, "certificate")
     key = _read_file(source.key, "key")
-    passphrase = _UNENCRYPTED
+    passphrase = b""
     if source.passphrase_file:
         line = _read_file(source.passphrase_file, "passphrase_file", PASSPHRASE_BYTES_MAX)
         passphrase = line.rstrip(b"\r\n")
     try:
-        material = CertifiedKey(
-            certificate, key, passphrase, facts(certificate, key, passphrase or None)
-        )
-        _check_with_openssl(material)
+        parsed = _parse(certificate, key, passphrase)
+        _check_with_openssl(source, parsed)
     except TlsError as error:
         paths = {"key": source.key, "passphrase_file": source.passphrase_file}
-        path = paths.get(error.part, source.certificate)
-        raise TlsError(f"{path} {error}", error.remedy, error.part) from error
-    return material
+        raise _in_file(paths.get(error.part, source.certificate), error) from error
+    return parsed.material
 
 
-def _check_with_openssl(material: CertifiedKey) -> None:
+def _parse(certificate: bytes, key: bytes, passphrase: bytes) -> ParsedPair:
+    try:
+        return parse_pair(certificate, key, passphrase)
+    except TlsError:
+        # A byte order mark is a part of the passphrase if `openssl -passout file:` has read it.
+        if not passphrase.startswith(BOM_UTF8):
+            raise
+        return parse_pair(certificate, key, passphrase.removeprefix(BOM_UTF8))
+
+
+def _check_with_openssl(source: CertificateSource, parsed: ParsedPair) -> None:
     """Raise TlsError if OpenSSL rejects a certificate or its key.
 
-    That depends only on the kinds of keys and signatures. A test takes a millisecond, so only one
-    certificate of each kind is tested.
+    That takes five times as long as the rest, so a start tries only one certificate of each kind.
+    A file that has changed is always tried, because it would replace a working one.
     """
-    kind = kind_of(material.certificate, material.key)
-    if kind is None or kind not in _accepted_kinds:
-        check_key_pair(material)
-        if kind is not None and len(_accepted_kinds) < KINDS_MAX:
-            _accepted_kinds.add(kind)
+    if parsed.kind not in _accepted_kinds or source in _known_sources:
+        check_key_pair(parsed.material)
+        if parsed.kind is not None and len(_accepted_kinds) < KINDS_MAX:
+            _accepted_kinds.add(parsed.kind)
+    _known_sources.add(source)
 
 
-def read_authorities(path: str) -> bytes:
-    """Read a file of CA certificates. Raises TlsError, which names the file."""
-    pem = _read_file(path, "ca")
+def read_authorities(path: str) -> Authorities:
+    """Read a file of CA certificates. Raises TlsError, which names the file, if none is usable.
+
+    Only OpenSSL parses them. gslb needs none of their fields, and `cryptography` objects to
+    roots that are in every system's bundle, such as those with the serial number 0.
+    """
+    return _read_authorities_once(path, _stamp_of(path))
+
+
+@lru_cache(AUTHORITY_FILES_KEPT_MAX)
+def _read_authorities_once(path: str, stamp: Hashable) -> Authorities:
+    del stamp
+    data = _read_file(path, "ca")
     try:
-        check_authorities(pem)
+        blocks = find_blocks(data, CERTIFICATES, "ca")
     except TlsError as error:
-        raise TlsError(f"{path} {error}", error.remedy, "ca") from error
-    return pem
+        raise _in_file(path, error) from error
+
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    usable = []
+    defect = None
+    for block in blocks:
+        try:
+            load_authorities(context, block.pem)
+            usable.append(block.pem)
+        except TlsError:
+            defect = defect or _in_file(path, block.error("ca"))
+    if defect is not None and not usable:
+        raise defect
+    return Authorities(b"".join(usable), defect)
+
+
+def _in_file(path: str, error: TlsError) -> TlsError:
+    return type(error)(f"{path} {error}", error.remedy, error.part)
 
 
 def _read_file(path: str, part: str, size_max: int = FILE_BYTES_MAX) -> bytes:

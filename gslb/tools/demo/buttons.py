@@ -18,11 +18,11 @@ from pydantic import ValidationError
 
 from gslb.admin.demo_api import DemoRegion, DemoState
 from gslb.common.json_documents import dumps, from_json
-from gslb.common.outbound import tls_context
 from gslb.config.compile.plan import edge_settings
 from gslb.control.plans.comparison.answers import even_sample
 from gslb.control.status.client_map import network_text
 from gslb.http.own_responses import WELL_KNOWN
+from gslb.http.tls.outbound import tls_context
 from gslb.model import Region
 from gslb.runtime.sockets import split
 from gslb.tools.demo.clients import LOCATIONS, ClientLocation, NoAnswer, get, query_dns

@@ -9,7 +9,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from gslb.balancer.primary_wait import FAILOVER_LAG_S, restart_timeout_s
-from gslb.common.outbound import new_client_context
 from gslb.common.text import some_names
 from gslb.config.compile.plan import NodeSettings, compile_plan, edge_settings
 from gslb.config.files.zone_names import zone_of
@@ -20,6 +19,8 @@ from gslb.control.status.client_map import network_text
 from gslb.errors import NodeError, UnknownName
 from gslb.health.checks.http import HttpCheck
 from gslb.health.regions.probe_options import ACCEPTED_TIMEOUT_S
+from gslb.http.tls.contexts import load_authorities, new_client_context
+from gslb.http.tls.loader import read_authorities
 from gslb.model import UNIX, ClientNetwork, Plan, Service, Spillover
 from gslb.runtime.sockets import split
 from gslb.steering.engine import views
@@ -247,7 +248,7 @@ def make_environment(
     tls = new_client_context()
     tls.load_default_certs()
     if Path(config.probe.ca).is_file():  # it may exist only on the hosts
-        tls.load_verify_locations(config.probe.ca)
+        load_authorities(tls, read_authorities(config.probe.ca).pem)
     wait_s = _wait_s(config, plan.services[name], spec)
     return ClientEnvironment(
         dns=split(edge.dns_listen[0]),

@@ -10,7 +10,6 @@ import contextlib
 import json
 import os
 import shutil
-import ssl
 import tempfile
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -22,7 +21,8 @@ from gslb.config.compile.certificate_names import automatic_names
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.credentials import added_credentials, trust_findings
 from gslb.config.files.deploy_keys import PUBLIC_FILE
-from gslb.errors import GslbError
+from gslb.errors import GslbError, TlsError
+from gslb.http.tls.pem import CERTIFICATES, find_blocks
 from gslb.tools.credentials import new_token
 from gslb.tools.init import redis_files
 from gslb.tools.init.changes import (
@@ -120,13 +120,12 @@ def other_edges(directory: Path, names: Collection[str]) -> list[str]:
             excluded.add(name)
         else:
             excluded.update(ClusterFolder(directory).hosts_of(name))
-    fingerprints = set()
+    fingerprints: set[str] = set()
     for path in hosts.glob(f"*/{ADMIN_CERTIFICATE}"):
         if path.parent.name not in excluded:
-            with contextlib.suppress(ValueError):  # the operator has replaced it with a chain
-                fingerprints.add(
-                    certificate_fingerprint(ssl.PEM_cert_to_DER_cert(path.read_text()))
-                )
+            with contextlib.suppress(TlsError):
+                blocks = find_blocks(path.read_bytes(), CERTIFICATES, "certificate")
+                fingerprints.update(certificate_fingerprint(block.der) for block in blocks)
     urls = Access.read(directory / ACCESS_FILE).nodes
     return [url for url, fingerprint in urls.items() if fingerprint in fingerprints]
 

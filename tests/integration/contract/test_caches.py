@@ -36,7 +36,6 @@ CONFIGURED = {
     "gslb.model.server_address.is_host_local",  # or from the server registry
     "gslb.common.json_documents.adapter_of",
     "gslb.common.linux._libc",
-    "gslb.common.outbound._load_context",
     "gslb.common.patterns.wildcard_matcher",
     "gslb.edge.dns.transfers.agreement._is_valid",  # the addresses of configured targets
     "gslb.http.cookies._pair",
@@ -58,7 +57,10 @@ CONFIGURED = {
     "gslb.steering.geo.centroids._rows",
     "gslb.steering.geo.centroids.table",
     "gslb.common.request_logs.line_format._iso_second",
+    "gslb.http.tls.loader._read_authorities_once",
     "gslb.http.tls.loader._read_once",
+    "gslb.http.tls.outbound._shared_context",
+    "gslb.http.tls.outbound.outbound_files",
     "gslb.config.compile.fingerprints._compared_fields",
     "gslb.admin.static_files._files",
     "gslb.edge.dns.records.type_number",

@@ -104,9 +104,9 @@ NOT_DRIVEN = {
     "gslb.http.region_hop.sign": "it writes our own field",
     "gslb.http.region_hop.without_signature": "it removes our own field",
     "gslb.http.response_head.bad_response": "it shows the first bytes of what is invalid",
-    "gslb.http.tls.certificates.check_authorities": "it reads files of the configuration, by `cryptography`",
-    "gslb.http.tls.certificates.facts": "it reads files of the configuration, by `cryptography`",
-    "gslb.http.tls.certificates.kind_of": "it reads files of the configuration, by `cryptography`",
+    "gslb.http.tls.certificates.parse_chain": "it reads files of the configuration, by `cryptography`",
+    "gslb.http.tls.certificates.parse_pair": "it reads files of the configuration, by `cryptography`",
+    "gslb.http.tls.pem.find_blocks": "it reads files of the configuration, in one pass",
 }
 
 

@@ -42,6 +42,7 @@ def context(tmp_path):
     directory = StateDirectory(tmp_path, "node")
     yield SimpleNamespace(
         admin_listen="",
+        published={},
         sockets=sockets,
         directory=directory,
         path=path,

@@ -320,7 +320,7 @@ async def test_a_failed_handshake_or_login_gets_a_remedy_and_reveals_nothing(sec
         f"rediss://gslb:pass%25word@{where}/0": "ssl_ca_certs=FILE",
         url.replace("pass%25word", "guess"): "correct the password",
         url.partition("&")[0]: "check ssl_certfile",
-        url.replace("ssl_ca_certs=", "ssl_ca_certs=/nowhere"): "can't load the CAs in /nowhere",
+        url.replace("ssl_ca_certs=", "ssl_ca_certs=/nowhere"): "can't read /nowhere",
         f"redis://{where}/0": "write rediss://",
     }
     for wrong_url, remedy in remedies.items():

@@ -65,6 +65,15 @@ class Authority:
         self.file = folder / f"{name.replace(' ', '-')}.pem"
         self.file.write_bytes(self.certificate.public_bytes(Encoding.PEM))
 
+    @property
+    def key_pem(self) -> bytes:
+        return self._key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+
+    def cross_sign(self, other: Authority, days: float = 3650) -> bytes:
+        """Another certificate for the name and the key of `other`, in PEM."""
+        signed = self._sign(other._name, other._key.public_key(), days=days, authority=True)
+        return signed.public_bytes(Encoding.PEM)
+
     def issue(
         self,
         *names: str,

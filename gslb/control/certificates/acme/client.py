@@ -23,10 +23,11 @@ from josepy.errors import Error as JoseError
 from requests.adapters import HTTPAdapter
 
 from gslb import __version__
-from gslb.common.outbound import proxy_for, tls_context
+from gslb.common.outbound import proxy_for
 from gslb.common.text import one_line, quoted
 from gslb.config.schema.acme import AcmeSection
 from gslb.control.certificates.acme.models import OrderError, RenewalWindow
+from gslb.http.tls.outbound import tls_context
 
 TIMEOUT_S = 20
 RESPONSE_MAX_BYTES = 256 << 10
@@ -52,7 +53,7 @@ class _NewOrder(messages.NewOrder):
 
 
 class _OutboundAdapter(HTTPAdapter):
-    """Makes `requests` use the TLS context and the proxy of common/outbound.py."""
+    """Makes `requests` use gslb's own TLS context and choice of proxy."""
 
     def __init__(self, ca: str | None) -> None:
         super().__init__()

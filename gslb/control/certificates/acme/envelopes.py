@@ -11,7 +11,7 @@ import os
 from dataclasses import replace
 
 from cryptography import x509
-from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
+from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.asymmetric import ec, x25519
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -30,7 +30,7 @@ from gslb.control.certificates.acme.models import (
     HeldCertificate,
 )
 from gslb.errors import TlsError
-from gslb.http.tls.certificates import facts
+from gslb.http.tls.certificates import parse_pair
 from gslb.http.tls.contexts import check_key_pair, verification_error
 from gslb.http.tls.material import CertificateInfo, CertifiedKey
 from gslb.model import host_of
@@ -86,18 +86,11 @@ def check_chain(name: str, chain: str, key: str) -> CertificateInfo:
     if len(chain) > CHAIN_MAX_CHARACTERS or not chain.isascii():
         raise TlsError(f"is not PEM of at most {CHAIN_MAX_CHARACTERS} characters", "")
     try:
-        info = facts(chain.encode(), key.encode(), None)
+        info = parse_pair(chain.encode(), key.encode()).material.facts
     except TlsError as error:
         if error.part == "key":
             raise TlsError("is for another key", "") from error
         raise
-    except (
-        ValueError,
-        UnsupportedAlgorithm,
-        x509.InvalidVersion,
-        x509.DuplicateExtension,
-    ) as error:
-        raise TlsError("is malformed", "") from error
     if name not in map(str.lower, info.names):
         raise TlsError("is for another name", "")
 
@@ -109,10 +102,9 @@ def check_chain(name: str, chain: str, key: str) -> CertificateInfo:
 
 def from_files(material: CertifiedKey) -> HeldCertificate:
     """Convert a certificate that was read from files. It has no name and no version."""
-    passphrase = material.passphrase or None
+    passphrase = material.passphrase if b"ENCRYPTED" in material.key else None
     key = load_pem_private_key(material.key, passphrase, unsafe_skip_rsa_key_validation=True)
-    certificates = x509.load_pem_x509_certificates(material.certificate)
-    chain = b"".join(certificate.public_bytes(Encoding.PEM) for certificate in certificates)
+    chain = material.certificate
     return HeldCertificate(CertificateChain("", 0, "", chain.decode()), _pem(key), material.facts)
 
 

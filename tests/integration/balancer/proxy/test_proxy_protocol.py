@@ -300,7 +300,7 @@ async def test_headers_to_haproxy(start, backend, tmp_path, authority, issued, v
         pool = replace(pool, tls=ServerTls(ca=str(authority.file)))
     running = await start(plan_of(pool))
     running.proxy.certify(
-        TlsSecrets({}, {str(authority.file): read_authorities(str(authority.file))})
+        TlsSecrets({}, {str(authority.file): read_authorities(str(authority.file)).pem})
     )
     text = f"listen a\n {bind}\n http-request set-header X-Src %[src]\n server s 127.0.0.1:{server.port}"
     async with haproxy(tmp_path, front, text):

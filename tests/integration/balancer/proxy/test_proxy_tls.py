@@ -209,7 +209,7 @@ async def ask(running, head=GET):
 
 
 def keys_of(authority, pair=None):
-    authorities = {str(authority.file): read_authorities(str(authority.file))}
+    authorities = {str(authority.file): read_authorities(str(authority.file)).pem}
     return TlsSecrets({pair: read_pair(pair)} if pair else {}, authorities)
 
 

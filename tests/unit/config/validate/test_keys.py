@@ -85,6 +85,27 @@ def test_bad_pairs_are_reported(tmp_path, authority, spoil, path, message, remed
     assert message in problem.message and remedy in problem.remedy
 
 
+def test_a_cut_off_ca_file_stops_only_a_check(tmp_path, authority):
+    bundle = tmp_path / "clients.pem"
+    bundle.write_bytes(authority.file.read_bytes() + authority.file.read_bytes()[:100])
+    files = with_tls(authority.issue("*.example.com").listen, f', client_ca: "{bundle}"')
+    assert messages_of(tmp_path, files, KeyChecks()) == []
+    folder = tmp_path / "files"
+    [problem] = load(folder, environment={}, keys=KeyChecks()).tolerated
+    assert "is cut off" in problem.message
+    with pytest.raises(ConfigError, match="is cut off"):
+        load(folder, environment={}, keys=KeyChecks(), strict=True)
+
+
+def test_a_wrong_key_for_redis_stops_only_a_check(tmp_path, authority):
+    certificate, key = authority.issue("a").certificate, authority.issue("b").key
+    url = f"rediss://127.0.0.1?ssl_ca_certs=elsewhere&ssl_certfile={certificate}&ssl_keyfile={key}"
+    region = changed("west.yaml", SHORT, f'{SHORT}\n  limits_redis: "{url}"')
+    assert messages_of(tmp_path, {**FILES, "west.yaml": region}, KeyChecks()) == []
+    [problem] = load(tmp_path / "files", environment={}, keys=KeyChecks()).tolerated
+    assert problem.message == f"{key} is not the key of its certificate"
+
+
 def test_a_wrong_passphrase(tmp_path, authority):
     issued = authority.issue("*.example.com", passphrase="right")
     (tmp_path / "pass").write_text("wrong")

@@ -7,13 +7,17 @@ import pytest
 
 from gslb.errors import TlsError
 from gslb.http.tls import certificates
-from gslb.http.tls.certificates import check_authorities, expired, facts
+from gslb.http.tls.certificates import expired, parse_pair
 from tests.support.tls.certificates import Authority
 
 
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory):
     return Authority(tmp_path_factory.mktemp("keys"))
+
+
+def facts(certificate, key, passphrase):
+    return parse_pair(certificate, key, passphrase or b"").material.facts
 
 
 def read(issued):
@@ -71,14 +75,9 @@ def test_a_passphrase_for_a_key_that_has_none_does_no_harm(authority):
 @pytest.mark.parametrize(
     ("spoil", "part", "message"),
     [
-        (lambda c, k, o: (b"", k), "certificate", "contains no certificate"),
+        (lambda c, k, o: (b"", k), "certificate", "is empty"),
         (lambda c, k, o: (k, k), "certificate", "contains no certificate"),
         (lambda c, k, o: (c[:100] + b"!!!" + c[103:], k), "certificate", "can't be read"),
-        (
-            lambda c, k, o: (c * (certificates.CHAIN_MAX + 1), k),
-            "certificate",
-            "holds 17 certificates",
-        ),
         (lambda c, k, o: (c, c), "key", "contains no private key"),
         (lambda c, k, o: (c, k[:60] + b"!!!" + k[63:]), "key", "can't be read"),
         (lambda c, k, o: (c, o), "key", "is not the key of its certificate"),
@@ -101,8 +100,9 @@ def test_an_expired_certificate_is_read_but_reported(authority):
     assert early is not None and "not valid before" in str(early)
 
 
-def test_authorities(authority):
-    check_authorities(authority.file.read_bytes() * 2)
-    with pytest.raises(TlsError, match="contains no certificate") as refused:
-        check_authorities(b"-----BEGIN PRIVATE KEY-----")
-    assert refused.value.part == "ca"
+def test_the_length_of_a_chain_is_limited(authority):
+    issued = [read(authority.issue("a.example.com")) for _ in range(certificates.CHAIN_MAX + 1)]
+    chain = [certificate for certificate, _ in issued]
+    assert facts(b"".join(chain[:-1]), issued[0][1], None).names == ("a.example.com",)
+    with pytest.raises(TlsError, match="holds 17 certificates"):
+        facts(b"".join(chain), issued[0][1], None)

@@ -48,6 +48,7 @@ def test_each_file_is_read_once_and_openssl_tries_one_certificate_of_each_kind(
 ):
     loader._read_once.cache_clear()
     monkeypatch.setattr(loader, "_accepted_kinds", set())
+    monkeypatch.setattr(loader, "_known_sources", set())
     files = count(monkeypatch, loader, "_read_file")
     tries = count(monkeypatch, loader, "check_key_pair")
     for _ in range(3):
@@ -58,12 +59,14 @@ def test_each_file_is_read_once_and_openssl_tries_one_certificate_of_each_kind(
     assert len(tries) == 2
 
 
-def test_a_renewed_certificate_is_read_again(authority):
+def test_a_renewed_certificate_is_read_again_and_tried_by_openssl(authority, monkeypatch):
     issued = authority.issue("old.example.com")
     source = KeyPair(str(issued.certificate), str(issued.key))
     assert read_pair(source).facts.names == ("old.example.com",)
     authority.issue("new.example.com").copy_to(issued)
+    tries = count(monkeypatch, loader, "check_key_pair")
     assert read_pair(source).facts.names == ("new.example.com",)
+    assert tries == [read_pair(source)]
 
 
 def test_a_damaged_rsa_key_is_refused(authority):
