@@ -136,7 +136,7 @@ simulate: .venv/.tools  ## run whole clusters on a virtual clock through random 
 situations: .venv/.tools  ## play the table of situations, and update docs/concepts/situations.md; ROWS="db*" plays some, ROWS=--control tests the verdicts
 	set -f; $(BIN)/python -m tests.simulation --situations $(ROWS)
 
-recording: .venv/.tools  ## record what this version sends, stores and prints in tests/recordings, for the tests of later ones
+recording: .venv/.tools  ## record what this version sends, stores and prints in a new folder of tests/recordings, for the tests of later ones
 	$(BIN)/python -m tests.simulation --record
 
 dist: .venv/.runtime .cache/tools/.installed  ## build the source archive and the wheels in dist, and try each wheel

@@ -53,7 +53,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--log", action="store_true", help="print the logs of all nodes")
     parser.add_argument("--no-shrink", action="store_true", help="only report failed scenarios")
     parser.add_argument("--json", action="store_true", help="print a JSON object for each run")
-    parser.add_argument("--record", action="store_true", help="write tests/recordings/VERSION")
+    parser.add_argument("--record", action="store_true", help="add a folder to tests/recordings")
     options = parser.parse_args()
     if options.control and options.situations is None:
         parser.error("--control needs --situations")

@@ -407,4 +407,4 @@ def _json_commands(command: click.Command, *names: str) -> Iterator[str]:
 def write_recording(folder: Path) -> None:
     """Record this version, with a cluster in an empty folder."""
     cluster = Cluster(Topology(**SIZE), folder)
-    Recorder(cluster).record().write(__version__)
+    print(f"recorded {Recorder(cluster).record().write(__version__)}", flush=True)

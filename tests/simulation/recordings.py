@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import re
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field, fields
+from itertools import count
 from pathlib import Path
 from typing import Any, Self
 
 RECORDINGS = Path(__file__).parents[1] / "recordings"
 VERSIONS = sorted(path.name for path in RECORDINGS.glob("*") if path.is_dir())
+CHECKSUMS = "SHA256SUMS"  # of all recorded files, in the format of `sha256sum`
 LINE_MAX = 100  # of a file; longer lists and objects are split
 ITEMS_MAX = 40  # a longer list is not a row, and only its first items are kept
 
@@ -36,11 +39,28 @@ class Recording:
         files = (RECORDINGS / version / f"{part.name}.json" for part in fields(cls))
         return cls(*(json.loads(file.read_text()) for file in files))
 
-    def write(self, version: str) -> None:
-        (RECORDINGS / version).mkdir(exist_ok=True)
+    def write(self, version: str, root: Path = RECORDINGS) -> Path:
+        """Write a new folder, and freeze it. Later ones of a version are `VERSION+1`, and so on."""
+        names = (f"{version}+{number}" if number else version for number in count())
+        folder = next(root / name for name in names if not (root / name).exists())
+        folder.mkdir()
         for name, content in vars(self).items():
             ordered = dict(sorted(content.items())) if isinstance(content, dict) else content
-            (RECORDINGS / version / f"{name}.json").write_text(_formatted(ordered) + "\n")
+            (folder / f"{name}.json").write_text(_formatted(ordered) + "\n", "utf-8")
+        with (root / CHECKSUMS).open("a") as file:
+            file.writelines(f"{_checksum_line(path)}\n" for path in sorted(folder.iterdir()))
+        return folder
+
+
+def changed_files(root: Path = RECORDINGS) -> list[str]:
+    """Return the recorded files that were edited, deleted or added since they were frozen."""
+    frozen = set((root / CHECKSUMS).read_text().splitlines())
+    present = set(map(_checksum_line, root.glob("*/*.json")))
+    return sorted({line.split()[1] for line in frozen ^ present})
+
+
+def _checksum_line(path: Path) -> str:
+    return f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.parent.name}/{path.name}"
 
 
 def _formatted(value: Any, indent: str = "") -> str:

@@ -4,6 +4,7 @@ See tests/recordings/README.md, also for what to do if a test fails.
 """
 
 import contextlib
+import hashlib
 import json
 import sqlite3
 import time
@@ -35,13 +36,36 @@ from tests.simulation.recorder import (
     prepare,
     use_fake_key,
 )
-from tests.simulation.recordings import VERSIONS, Recording, fields_of, missing_fields
+from tests.simulation.recordings import (
+    VERSIONS,
+    Recording,
+    changed_files,
+    fields_of,
+    missing_fields,
+)
 from tests.simulation.trace import IN_BOTH
 from tests.support.control.reports import mutated, paths
 
 CLUSTER = "simulated"
 DOWNTIME_S = 60
 each_version = pytest.mark.parametrize("version", VERSIONS)
+
+
+def test_no_recording_has_changed():
+    assert "0.3.0" in VERSIONS
+    assert changed_files() == [], "restore these files, and run `make recording` for a new format"
+
+
+def test_a_later_format_is_recorded_beside_the_earlier_ones(tmp_path):
+    folders = [Recording(metrics=[name]).write("1.0.0", tmp_path) for name in "abc"]
+    assert [folder.name for folder in folders] == ["1.0.0", "1.0.0+1", "1.0.0+2"]
+    assert json.loads((folders[0] / "metrics.json").read_text()) == ["a"]
+    assert changed_files(tmp_path) == []
+
+    (folders[0] / "metrics.json").write_text("[]")
+    (folders[1] / "state.json").unlink()
+    Recording().write("1.0.0", tmp_path)  # this must not approve the changes
+    assert changed_files(tmp_path) == ["1.0.0+1/state.json", "1.0.0/metrics.json"]
 
 
 @each_version
@@ -69,7 +93,7 @@ def test_heartbeats_values_and_sessions_are_decoded(version):
     assert heartbeat.versions.keys() <= set(map(encoding.value_id, DECLARED_FIELDS))
     key = encoding.ValueKey("edge-1", heartbeat.incarnation, "summary")
     _, summary = encoding.decode_value(entry("#summary")[1], key, signer, must_be_signed=True)
-    assert summary["version"] == version
+    assert summary["version"] == version.partition("+")[0]
 
     name, data = entry(":session:")
     assert records.decode(data, *name.split(":")[-2:], signer, now=0).region == "dublin"
@@ -95,7 +119,11 @@ def write_state(node, files):
                 with contextlib.closing(sqlite3.connect(directory.path / file)) as database:
                     database.executescript("\n".join(content))
             else:
-                directory.save(file, content)
+                # Not with `save`, so that a change of the header is noticed, too.
+                body = json.dumps(content)
+                header = f"gslb-state 1 {hashlib.sha256(body.encode()).hexdigest()}"
+                (directory.path / file).touch(0o600)
+                (directory.path / file).write_text(f"{header}\n{body}")
 
 
 @each_version
