@@ -16,7 +16,7 @@ from gslb.health.regions.region_reports import (
     for_probes,
     pool_reports,
 )
-from gslb.model import Balancer, BreakerState, Pool, Server, Status
+from gslb.model import Balancer, BreakerState, Pool, Server, Split, Status
 
 
 def self_report(
@@ -104,6 +104,16 @@ def spare_pools(balancer: Balancer, status: Status) -> set[str]:
         if not any(usable.get(other) for other in route.pools if other != pool)
     }
     return usable.keys() - needed - {*balancer.tcp_pools}
+
+
+def idle_pools(balancer: Balancer | None) -> set[str]:
+    """Return the pools that the configuration uses only with the weight 0, such as a blue one."""
+    if balancer is None:
+        return set()
+    splits = (route.action for route in balancer.routes if isinstance(route.action, Split))
+    used = {pool for route in balancer.routes for pool in route.pools}
+    used.update(balancer.tcp_pools, (one.mirror.pool for one in balancer.routes if one.mirror))
+    return {pool for split in splits for pool in split.unweighted} - used
 
 
 def is_bypassed(pool: str, balancer: Balancer, status: Status) -> bool:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
+from gslb.balancer.self_report import idle_pools
 from gslb.common.json_documents import from_json
 from gslb.common.logs import is_repeat
 from gslb.common.tasks import Contained
@@ -239,6 +240,7 @@ class ProblemList(Component):
         """Return the problems that this node sees. The limit keeps those that it knows already."""
         found = self._query_components(now)
         being_installed = self._being_installed()
+        idle = idle_pools(self._plans.plan.balancer)
         counts = Counter[object]()
         detected = []
         for key in sorted(found, key=lambda key: key not in self._seen):
@@ -247,6 +249,8 @@ class ProblemList(Component):
                 continue
             level = problem.level or rules[problem.rule].level
             if being_installed and problem.subject.site in being_installed:
+                level = "ticket"
+            if problem.subject.pool in idle:
                 level = "ticket"
             counts[problem.rule, level] += 1
             if counts[problem.rule, level] > RULE_PROBLEMS_MAX and key not in self._seen:
