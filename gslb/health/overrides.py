@@ -492,6 +492,10 @@ class Overrides(LwwMap[Override]):
     `add` records an override of this node, and the inherited `merge` adds the overrides
     that other nodes report. `now_ms` is always a time on the node's clock (see runtime/clock.py).
     To find the override of a name, pass the `active` ones to an OverrideIndex.
+
+    Attributes:
+        suspended: The stamps of this edge's unconfirmed holds that are stored, but have no effect.
+            See control/overrides/provisional_holds.py.
     """
 
     def __init__(self, node: str) -> None:
@@ -502,6 +506,10 @@ class Overrides(LwwMap[Override]):
             times=("expires_ms", "sessions_until_ms", "since_ms"),
             group_of=_group_of,
         )
+        self.suspended: set[Stamp] = set()
+
+    def active(self, now_ms: int) -> list[Override]:
+        return [one for one in super().active(now_ms) if one.stamp not in self.suspended]
 
     def tick(self, now_ms: int) -> Stamp:
         """Return a stamp that no renewal of a known lease can overtake, even on a slow clock."""

@@ -62,6 +62,7 @@ from gslb.control.overrides.pauses.api import PauseApi
 from gslb.control.overrides.pauses.component import PauseControl
 from gslb.control.overrides.previews import OverridePreviews
 from gslb.control.overrides.server_wait_api import ServerWaits
+from gslb.control.overrides.service_use import ServiceUseReporter
 from gslb.control.overrides.what_if import WhatIf
 from gslb.control.plans.component import Plans
 from gslb.control.plans.prefix_tables import PrefixTables
@@ -218,6 +219,7 @@ class Components:
             self._server_waits,
             self.overrides,
             self.failback,
+            ServiceUseReporter(context, plans, publisher),
             self._override_api,
             self.pauses,
             PauseApi(context, plans, self.members, self.overrides),

@@ -72,6 +72,7 @@ class Rules:
         pools: The worker's pools, by name.
         own_edits: The changes to the proxy's own errors and redirects.
         is_shedding: Whether requests take the `shedding_steps` of their route.
+        counting_steps: See standby_writes.py. Set them before `configure`.
     """
 
     def __init__(
@@ -92,6 +93,7 @@ class Rules:
         self._spillover = spillover
         self._primary_gate = primary_gate
         self.is_shedding = False
+        self.counting_steps: tuple[Step, ...] = ()
 
     def find(self, exchange: HttpExchange) -> CompiledRoute:
         """Return the first route that matches a request, or one that answers with 404."""
@@ -192,7 +194,7 @@ class Rules:
         wait = [self._primary_gate.wait_if_needed] if pools else []
         limiting = tuple(self._limit_steps(route))
         actions = tuple(self._action_steps(route))
-        picking = tuple(self._picking_steps(config, pools)) if pools else ()
+        picking = (*self.counting_steps, *self._picking_steps(config, pools)) if pools else ()
         route.steps = *checks, *limiting, *actions, *picking
         route.shedding_steps = *checks, *leader, *shedding, *limiting, *actions, *wait, *picking
         if config.rewrite_location:

@@ -149,6 +149,7 @@ class OverrideControl(Component):
         """Return the overrides that would be active after `apply`, or raise what that would."""
         now_ms = self._context.now_ms()
         copy = Overrides(self._context.node)
+        copy.suspended = self.overrides.suspended
         copy.merge_entries(self.overrides.entries.values(), now_ms)
         apply_request(copy, request, now_ms)
         return copy.active(now_ms)
@@ -224,41 +225,52 @@ class OverrideControl(Component):
         """Hold what has just lost its clients, and has a manual failback, at this edge only."""
         for target in targets:
             text = f"{target} is held for manual failback: it gets no clients until `gslb undrain`"
-            self._hold(target, "this edge sent its clients elsewhere", text, is_confirmed=False)
+            now_ms = self._context.now_ms()
+            hold = Hold(
+                target=target,
+                reason="this edge sent its clients elsewhere",
+                author=FAILBACK,
+                stamp=self.overrides.tick(now_ms),
+                since_ms=now_ms,
+                is_confirmed=False,
+            )
+            self._add_automatic(hold, text)
         if targets:
             self._save()
 
-    def settle_hold(self, hold: Hold, *, is_confirmed: bool) -> None:
-        """Share a hold of `begin_holds` with all nodes, or withdraw it."""
-        if is_confirmed:
-            text = f"{hold.target} is held for manual failback at all nodes"
-            self._hold(hold.target, "held for manual failback", text, is_confirmed=True)
-        else:
-            text = f"{hold.target} gets its clients back, because only this edge saw it down"
-            emit(log, "failback", hold.target, "withdrawn", text)
-            # A removal would spread. Instead, take up again what the hold has hidden.
-            del self.overrides.entries[hold.key]
-            for member in self._members.known.values():
-                self._merge_from(member)
+    def unconfirmed_holds(self) -> dict[str, Hold]:
+        """Return the holds that only this edge has, by target. Some may be suspended."""
+        holds = (one for one in self.overrides.entries.values() if isinstance(one, Hold))
+        return {hold.target: hold for hold in holds if not hold.is_confirmed}
+
+    def confirm_hold(self, hold: Hold, because: str = "") -> None:
+        """Share a hold of `begin_holds` with all nodes."""
+        text = f"{hold.target} is held for manual failback at all nodes"
+        stamp = self.overrides.tick(self._context.now_ms())
+        confirmed = replace(hold, reason="held for manual failback", stamp=stamp, is_confirmed=True)
+        self._add_automatic(confirmed, f"{text}, because {because}" if because else text)
         self._save()
 
-    def _hold(self, target: str, reason: str, text: str, *, is_confirmed: bool) -> None:
-        now_ms = self._context.now_ms()
-        hold = Hold(
-            target=target,
-            reason=reason,
-            author=FAILBACK,
-            stamp=self.overrides.tick(now_ms),
-            since_ms=now_ms,
-            is_confirmed=is_confirmed,
-        )
-        self._add_automatic(hold, text)
+    def suspend_hold(self, hold: Hold, text: str) -> None:
+        """End the effects of an unconfirmed hold, until it is confirmed or this edge restarts."""
+        emit(log, "failback", hold.target, "suspended", text)
+        self.overrides.suspended &= {one.stamp for one in self.unconfirmed_holds().values()}
+        self.overrides.suspended.add(hold.stamp)
+
+    def withdraw_hold(self, hold: Hold, text: str) -> None:
+        """Forget a hold of `begin_holds`."""
+        emit(log, "failback", hold.target, "withdrawn", text)
+        # A removal would spread. Instead, take up again what the hold has hidden.
+        del self.overrides.entries[hold.key]
+        for member in self._members.known.values():
+            self._merge_from(member)
+        self._save()
 
     def _add_automatic(self, override: Hold | DelayedFailback, text: str) -> None:
         """Add an override that delays a failback, and log `text`."""
         target = override.target
         try:
-            self.overrides.add(override, override.since_ms)
+            self.overrides.add(override, self._context.now_ms())
         except ValueError as error:
             text = f"{target} gets its clients back at once, because `failback` can't be applied: {error}"
             emit(log, "failback", target, "refused", text, level=logging.ERROR)

@@ -9,6 +9,7 @@ An edge sets a Hold in the same evaluation in which it moves the clients, and no
 region recovers. By then, the edge may have restarted, or another one may have noticed first.
 
 Until the failure has lasted for the service's `failover_delay`, nothing moves: see failover_delay.py.
+A hold from a network partition may turn out to be needless: see provisional_holds.py.
 
 A region without clients isn't held: neither an idle standby, nor one whose clients had nowhere to go.
 So the region that served last is normally one that isn't held. The clients of a new service count as
@@ -47,9 +48,7 @@ from gslb.health.overrides import (
 from gslb.health.precedence import combine
 from gslb.model import (
     Candidate,
-    Client,
     OverrideTarget,
-    Policy,
     Region,
     RegionStatus,
     Service,
@@ -57,11 +56,8 @@ from gslb.model import (
     Status,
     service_key,
 )
-from gslb.steering.engine import Ranking
-from gslb.steering.policies.failover import Failover
-from gslb.steering.policies.fence import Fence
-from gslb.steering.policies.tiers import Tiers
-from gslb.steering.restrictions import fenced_groups, follows_leader
+from gslb.steering.restrictions import fenced_groups
+from gslb.steering.standbys import has_manual_failback, without_standbys
 
 # After a time in which no region could serve, the clients stay where they were for this long.
 # Otherwise chance would decide which region is held after they have all restarted or failed together.
@@ -71,11 +67,6 @@ RETURN_TOGETHER_S = 10.0
 SELF_DRAIN_S = 5.0
 # Nodes that notice the same loss do so within this time of each other.
 SAME_LOSS_MS = 15_000
-
-
-def has_manual_failback(service: Service) -> bool:
-    """Whether a region of this service may be held. A `leader` needs no failback."""
-    return service.is_active_passive and not follows_leader(service.chain)
 
 
 def is_lost(status: RegionStatus | None) -> bool:
@@ -431,19 +422,9 @@ def regions_with_clients(
     for chain, group in product((service.chain, *service.chains_by_location.values()), groups):
         ranking = tuple(Candidate(one, usable[one].state) for one in pool if one.name in group)
         if ranking and not service.takes_claims:
-            ranking = _without_standbys(chain, ranking)
+            ranking = without_standbys(chain, ranking)
         takers |= {candidate.region: candidate.state for candidate in ranking}
     return {region: takers[region] for region in pool if region in takers}
-
-
-def _without_standbys(chain: Iterable[Policy], ranking: Ranking) -> Ranking:
-    """Only `tiers` and `failover` treat all clients alike, and so make a region a standby."""
-    for policy in chain:
-        if isinstance(policy, (Tiers, Failover)):
-            ranking = policy.apply(ranking, None, Client(0)).candidates
-        elif not isinstance(policy, Fence):
-            return ranking
-    return (min(ranking, key=lambda candidate: candidate.state is State.UNKNOWN),)
 
 
 # Whether one edge's hold applies to the whole cluster

@@ -236,6 +236,34 @@ class LostPool(NamedTuple):
     is_last: Annotated[bool, Strict()]
 
 
+class ServiceUse(NamedTuple):
+    """How clients have used a service with a manual failback at a node. The time 0 means never.
+
+    Attributes:
+        since_ms: The node knows nothing of the time before.
+        ready_since_ms: Since when it could serve without a break; None if it can't now.
+        served_ms: When its servers last served a client.
+        written_ms: When they last got a request that may write, or had a TCP connection. None if the
+            node doesn't count those.
+    """
+
+    service: Name
+    since_ms: UnixMilliseconds
+    ready_since_ms: UnixMilliseconds | None = None
+    served_ms: UnixMilliseconds = 0
+    written_ms: UnixMilliseconds | None = None
+
+    def on_own_clock(self, ahead_ms: int) -> ServiceUse:
+        """Convert the times of a node whose clock is ahead by so much."""
+        return ServiceUse(
+            self.service,
+            self.since_ms - ahead_ms,
+            self.ready_since_ms and self.ready_since_ms - ahead_ms,
+            self.served_ms and self.served_ms - ahead_ms,
+            self.written_ms and self.written_ms - ahead_ms,
+        )
+
+
 # The commands that poll the sender, and a region node's answers to those for its region.
 SERVER_WAITS: ReportField[tuple[WaitRequest, ...]] = declare_field(
     "server_waits",
@@ -282,4 +310,12 @@ LOST_POOLS: ReportField[tuple[LostPool, ...]] = declare_field(
     Annotated[tuple[Row[LostPool], ...], Entries(FAILING_MAX)],
     default=(),
     from_any_region=True,
+)
+# See service_use.py.
+SERVICE_USES: ReportField[tuple[ServiceUse, ...]] = declare_field(
+    "service_uses",
+    Annotated[tuple[Row[ServiceUse], ...], Entries(FAILING_MAX)],
+    default=(),
+    from_any_region=True,
+    readers="edges",
 )

@@ -113,6 +113,21 @@ def new_holds(active: Sequence[Override]) -> Iterator[Problem]:
         yield Problem("region_held", Subject(region=region), headline, details)
 
 
+def both_served(hold: Hold, others: Sequence[str]) -> Problem:
+    """Page because a held region went on serving, while these other regions had clients, too."""
+    region = hold.parsed_target.region
+    subject = Subject.of_target(hold.target, aspect="split")
+    headline = (
+        f"Both {region} and {some_names(others)} have served clients, so their data may differ"
+    )
+    details = (
+        f"{region} is held, but has served since then, and the standby may lack those writes",
+        "compare the data before you overwrite either side",
+        f"`gslb drain {shlex.quote(hold.target)}` ends this alert",
+    )
+    return Problem("region_held", subject, headline, details)
+
+
 def partly_served(
     lost: Mapping[tuple[str, str], LostPool],
     serving: Mapping[str, Sequence[str]],

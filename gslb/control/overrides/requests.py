@@ -45,6 +45,8 @@ def apply_request(
             lease that can't begin or continue.
     """
     current = overrides.entries.get((request.target, STATE_SLOT))
+    if current is not None and current.stamp in overrides.suspended:
+        current = None
     override = override_for(request, current, overrides.tick(now_ms), now_ms)
     override = replace(override, broke_glass=breaks_glass)
     if request.lease:

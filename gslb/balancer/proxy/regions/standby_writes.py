@@ -1,0 +1,30 @@
+"""Counts the requests that may write at a standby. See control/overrides/provisional_holds.py."""
+
+from __future__ import annotations
+
+from gslb.balancer.proxy.exchange import HttpExchange, Step
+from gslb.balancer.retry_policy import SAFE_METHODS
+from gslb.balancer.routing.pool_services import service_of_host
+from gslb.common.metrics import OTHER
+from gslb.common.telemetry import Counters
+from gslb.model import Plan
+from gslb.steering.standbys import is_configured_standby
+
+
+def counting_steps(plan: Plan, counters: Counters) -> tuple[Step, ...]:
+    """Return the step that comes before the choice of a server. Only a standby has one."""
+    region = plan.balancer.region if plan.balancer is not None else ""
+    if not any(is_configured_standby(service, region) for service in plan.services.values()):
+        return ()
+    cells = {
+        name: counters.index("gslb_standby_writes_total", service=name)
+        for name in (*plan.services, OTHER)
+    }
+
+    def count_write(exchange: HttpExchange) -> None:
+        if (
+            exchange.method not in SAFE_METHODS or exchange.upgrade
+        ) and not exchange.request.is_check:
+            counters.add(cells[service_of_host(plan, exchange.host) or OTHER])
+
+    return (count_write,)

@@ -1,0 +1,205 @@
+"""Decides whether a hold from a network partition is needed.
+
+The standby's site loses its uplink, and its edge holds the primary, because a resolver inside the
+site still asks it. All other clients go on writing at the primary. If that hold spread when the
+sides meet again, they would all move to stale data. It can't be taken back then either, because the
+primary forwards their writes within a second. So the edge doesn't share it while the standby has no
+writes. Such a hold is **provisional**:
+
+1. While the sides are apart, it applies at this edge. The first write at a standby confirms it.
+2. When they have met, it is suspended if the primary has served throughout, and every node of every
+   standby reports no write. The edge then answers with the primary again.
+3. Clients may have cached the standby's address, so a write there still confirms it for a while.
+4. Only then is it withdrawn.
+
+Whatever is unknown confirms the hold. That includes a restart of this edge: the hold is on its disk,
+and the state in this module isn't.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import NamedTuple
+
+from gslb.control.overrides.manual_failback import SAME_LOSS_MS
+from gslb.control.overrides.models import ServiceUse
+from gslb.health.overrides import Hold
+from gslb.model import Service
+from gslb.model.identifiers import region_of_node
+
+# Once the sides meet, all nodes must report within this time, and the primary must be up.
+MEETING_S = 20.0
+# Many clients keep an address for this long, whatever its TTL.
+CLIENT_CACHE_S = 60.0
+# A region that works learns of its hold within this time.
+HOLD_SPREAD_MS = 5000
+
+# The current reports by node and service, with times on this edge's clock. Silent nodes are missing.
+Uses = Mapping[str, Mapping[str, ServiceUse]]
+
+
+class Step(Enum):
+    """What the edge must do with a hold now."""
+
+    WAIT = auto()
+    SUSPEND = auto()
+    WITHDRAW = auto()
+    CONFIRM = auto()
+
+
+class Verdict(NamedTuple):
+    """A step, and for CONFIRM the reason, in which "it" is the target of the hold."""
+
+    step: Step
+    reason: str = ""
+
+
+@dataclass(slots=True)
+class ProvisionalHold:
+    """Get it from `begin`, and call `judge` at each evaluation until it is withdrawn or confirmed.
+
+    Attributes:
+        primaries: For each service of the hold, the region that had its clients.
+        nodes: The other edges, and the nodes of the services' regions.
+        apart: Those of them that were silent when the hold began.
+        lost_ms: When the loss began.
+    """
+
+    hold: Hold
+    services: Collection[Service]
+    primaries: Mapping[str, str]
+    nodes: set[str]
+    apart: frozenset[str]
+    lost_ms: int
+    _decide_by: float = math.inf
+    _suspended_until: float | None = None
+
+    @classmethod
+    def begin(
+        cls,
+        hold: Hold,
+        services: Iterable[Service],
+        serving: Mapping[str, Collection[str]],
+        is_heard: Mapping[str, bool],
+        node_counts: Mapping[str, int],
+    ) -> ProvisionalHold | None:
+        """Return None unless the primary may be serving behind a partition, and the nodes can tell.
+
+        Args:
+            hold: One that this edge has just begun.
+            services: All with a manual failback.
+            serving: The regions that had the clients before the hold, by service.
+            is_heard: Whether this edge hears each of the nodes that it knows.
+            node_counts: How many nodes each region has at least.
+        """
+        target = hold.parsed_target
+        services = [
+            one
+            for one in services
+            if target.service in {"", one.name} and target.region in one.region_names
+        ]
+        if not services or any(len(serving.get(one.name, ())) != 1 for one in services):
+            return None
+        regions = {name for service in services for name in service.region_names}
+        by_region = {
+            region: {node for node in is_heard if region_of_node(node) == region}
+            for region in (*regions, "")
+        }
+        if any(len(by_region[region]) < node_counts.get(region, 1) for region in regions):
+            return None
+        nodes = set[str]().union(*by_region.values())
+        apart = frozenset(node for node in nodes if not is_heard[node])
+        if not by_region[target.region] <= apart or apart.isdisjoint(by_region[""]):
+            return None
+        primaries = {one.name: next(iter(serving[one.name])) for one in services}
+        lost_ms = hold.since_ms - round(1000 * max(one.failover_delay_s for one in services))
+        return cls(hold, services, primaries, nodes, apart, lost_ms)
+
+    def judge(self, hold: Hold, uses: Uses, now: float, *, is_up: bool) -> Verdict:
+        """Decide on the edge's present `hold` of the target, which `is_up` at this edge or not."""
+        if hold != self.hold:
+            return Verdict(Step.CONFIRM, "it has failed again")
+        regions = {"", *(name for service in self.services for name in service.region_names)}
+        self.nodes.update(node for node in uses if region_of_node(node) in regions)
+        if objection := next(self._standby_objections(uses), ""):
+            return Verdict(Step.CONFIRM, objection)
+        standby_nodes = {node for node, _ in self._standby_pairs()}
+
+        if self._suspended_until is not None:
+            if unheard := standby_nodes - uses.keys():
+                self._decide_by = min(self._decide_by, now + MEETING_S)
+                return self._await(f"{min(unheard)} doesn't report", now)
+            self._decide_by = math.inf
+            return Verdict(Step.WAIT if now < self._suspended_until else Step.WITHDRAW)
+
+        if objection := next(self._primary_objections(uses), ""):
+            return Verdict(Step.CONFIRM, objection)
+        unheard = self.nodes - uses.keys()
+        is_apart = unheard == self.apart and not standby_nodes <= unheard
+        self._decide_by = math.inf if is_apart else min(self._decide_by, now + MEETING_S)
+        if unheard:
+            return self._await(f"{min(unheard)} doesn't report", now)
+        if not is_up:
+            return self._await("it is still down", now)
+        self._decide_by = math.inf
+        self._suspended_until = now + max(one.ttl_max_s for one in self.services) + CLIENT_CACHE_S
+        return Verdict(Step.SUSPEND)
+
+    def _await(self, missing: str, now: float) -> Verdict:
+        return Verdict(Step.WAIT) if now < self._decide_by else Verdict(Step.CONFIRM, missing)
+
+    def _standby_pairs(self) -> Iterator[tuple[str, str]]:
+        """Yield each node of a standby, with the service."""
+        for service in self.services:
+            standbys = service.region_names - {self.primaries[service.name]}
+            for node in sorted(self.nodes):
+                if region_of_node(node) in standbys:
+                    yield node, service.name
+
+    def _standby_objections(self, uses: Uses) -> Iterator[str]:
+        began_ms = self.lost_ms - SAME_LOSS_MS  # another edge may have moved clients sooner
+        for node, service in self._standby_pairs():
+            if node not in uses:
+                continue
+            use = uses[node].get(service)
+            if use is None or use.written_ms is None or use.since_ms > began_ms:
+                yield f"{node} hasn't counted all writes of {service}"
+            elif use.written_ms > began_ms:
+                yield f"{node} may have executed a write of {service}"
+
+    def _primary_objections(self, uses: Uses) -> Iterator[str]:
+        # An edge that has just started needs the hold, or it would answer with a lost primary.
+        for node in sorted(self.nodes & uses.keys()):
+            since_ms = min((use.since_ms for use in uses[node].values()), default=math.inf)
+            if since_ms > self.lost_ms:
+                yield f"{node} can't report on the whole time"
+
+        has_served = False
+        for service, region in self.primaries.items():
+            nodes = {node for node in self.nodes if region_of_node(node) == region}
+            if not nodes <= uses.keys():
+                return
+            own = [uses[node][service] for node in nodes if service in uses[node]]
+            if not any((use.ready_since_ms or math.inf) <= self.lost_ms for use in own):
+                yield f"{region} couldn't serve {service} throughout"
+            has_served = has_served or any(use.served_ms > self.hold.since_ms for use in own)
+        if not has_served:
+            yield "it has served no client since then"
+
+
+def also_served(hold: Hold, uses: Uses) -> list[str]:
+    """Return the other regions that have served since a hold, if the held region went on serving."""
+    target = hold.parsed_target
+    regions: dict[str, set[str]] = {}  # by service
+    for node, by_service in uses.items():
+        region = region_of_node(node)
+        since_ms = hold.since_ms + (HOLD_SPREAD_MS if region == target.region else -SAME_LOSS_MS)
+        for use in by_service.values():
+            is_used = max(use.served_ms, use.written_ms or 0) > since_ms
+            if is_used and target.service in {"", use.service}:
+                regions.setdefault(use.service, set()).add(region)
+    both = (names for names in regions.values() if target.region in names)
+    return sorted(set[str]().union(*both) - {target.region})

@@ -1,0 +1,356 @@
+"""A hold from a network partition is withdrawn only if the standby provably has no writes.
+
+Dublin is the primary and Virginia the standby. Each site has an edge and a Redis.
+"""
+
+import contextlib
+import itertools
+
+import pytest
+
+from gslb.control.overrides.manual_failback import SAME_LOSS_MS
+from gslb.control.overrides.service_use import ServiceUseReporter
+from gslb.tools.demo.clients import get
+from tests.simulation.active_passive import cut, waiting
+from tests.simulation.applications import Shop
+from tests.simulation.cluster import address
+from tests.simulation.config_edits import use_node_keys
+from tests.simulation.helpers import (
+    SERVERS_LOST_S,
+    SPREAD_S,
+    configure,
+    share_cookie_key,
+    start,
+    use_other_balancer,
+)
+from tests.simulation.http_clients import Connection, WebSocket, request
+from tests.simulation.network import network
+from tests.simulation.trace import NEAREST
+
+DELAY_S = 5
+OTHER = "other.example.com"
+BOTH_SERVED = "Both dublin and virginia have served"
+WATCH_S = 10 + 60  # the TTL, and the caches of clients
+long = pytest.mark.long
+
+
+def prepare(new_cluster, *, of_region=False, **size):
+    cluster = new_cluster(**{"edge_count": 2, "store_count": 2, "servers_per_region": 1} | size)
+    manual = {} if of_region else {"failback": "manual"}
+    configure(cluster, steering=["failover"], failover_delay=f"{DELAY_S}s", **manual)
+    for region in cluster.topology.regions if of_region else ():
+        cluster.file(f"{region}.yaml").add("failback", "manual")
+    share_cookie_key(cluster)
+    return cluster
+
+
+def settled(cluster):
+    start(cluster)
+    cluster.wait(SAME_LOSS_MS / 1000)
+    return cluster
+
+
+def dns_regions(cluster):
+    """Return the region of each edge. It has one address for each of its nodes."""
+    return ["+".join(set(cluster.resolve(edge=edge))) for edge in cluster.topology.edges]
+
+
+def use(cluster, seconds, *, writes_at=("dublin",)):
+    """Let resolvers ask all edges, and clients write in some regions."""
+    for _ in range(seconds):
+        dns_regions(cluster)
+        for region in writes_at:
+            request(cluster, region, "POST")
+        cluster.wait(1)
+
+
+@contextlib.contextmanager
+def uplink_lost(cluster, region="virginia", *others, writes_at=("dublin",)):
+    """Cut a site off. The block runs when the standby's edge has held the primary."""
+    site = [name for name, host in network.hosts.items() if host.site == region] + [*others]
+    with cut(cluster, site, sorted(network.hosts.keys() - {*site, "clients"})):
+        use(cluster, DELAY_S + 7, writes_at=writes_at)
+        assert dns_regions(cluster)[:2] == ["dublin", "virginia"]
+        yield
+        use(cluster, 3, writes_at=writes_at)
+
+
+def all_name(cluster, region):
+    return set(dns_regions(cluster)) == {region}
+
+
+def clients_return(cluster):
+    """No write of a client of the primary reaches the standby meanwhile."""
+    for tries in itertools.count():
+        assert tries < 40, dns_regions(cluster)
+        assert dns_regions(cluster)[0] == "dublin"
+        assert request(cluster, "dublin", "POST").body == b"dublin-web-1"
+        if all_name(cluster, "dublin"):
+            return
+        cluster.wait(0.25)
+
+
+def hold_stays(cluster, within_s=5):
+    cluster.until(lambda: all_name(cluster, "virginia"), within_s)
+    cluster.wait(10)
+    assert all_name(cluster, "virginia")
+    assert waiting(cluster)
+
+
+def pages(cluster):
+    sent = cluster.trace.notifications
+    return " ".join(one.text for one in sent if one.level == "page").lower()
+
+
+# The hold is withdrawn
+
+
+@pytest.mark.rule(34)
+def test_a_resolver_in_the_standby_site_does_not_move_all_clients(new_cluster):
+    cluster = settled(prepare(new_cluster))
+    with uplink_lost(cluster):
+        assert request(cluster, "virginia").body == b"virginia-web-1"
+    clients_return(cluster)
+    assert cluster.logged("edge-2", "has served throughout")
+    assert waiting(cluster) == waiting(cluster, "edge-2") == []
+
+    cluster.wait(WATCH_S + 2)
+    assert cluster.logged("edge-2", "is withdrawn")
+    request(cluster, "virginia", "POST")  # such as a scanner's
+    cluster.wait(5)
+    assert all_name(cluster, "dublin")
+    assert not cluster.problems()
+    assert BOTH_SERVED.lower() not in pages(cluster)
+
+
+@long
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"of_region": True},
+        {"nodes_per_region": 2},
+        {"region_count": 3, "edge_count": 3},
+        {"store_count": 1},
+        {"shares_hosts": True},
+    ],
+    ids=lambda options: next(iter(options)),
+)
+def test_so_it_is_in_other_clusters(new_cluster, options):
+    cluster = prepare(new_cluster, **options)
+    use_node_keys(cluster)
+    with uplink_lost(settled(cluster)):
+        pass
+    clients_return(cluster)
+    cluster.wait(WATCH_S + 2)
+    assert all_name(cluster, "dublin")
+    assert cluster.logged("edge-2", "is withdrawn")
+
+
+@long
+def test_two_edges_in_the_standby_site_both_withdraw_their_holds(new_cluster):
+    cluster = settled(prepare(new_cluster, edge_count=4))
+    with uplink_lost(cluster):
+        assert dns_regions(cluster) == ["dublin", "virginia"] * 2
+    clients_return(cluster)
+
+
+@long
+def test_the_writes_of_another_service_do_not_count(new_cluster):
+    cluster = prepare(new_cluster)
+    cluster.file("gslb.yaml").update("services", **{OTHER: {"regions": ["virginia"]}})
+    with uplink_lost(settled(cluster)):
+        assert request(cluster, "virginia", "POST", Host=OTHER).status == 200
+    clients_return(cluster)
+
+
+# The standby has something that the primary lacks
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        pytest.param(lambda cluster: request(cluster, "virginia", "POST"), id="post"),
+        pytest.param(
+            lambda cluster: request(cluster, "virginia", "PUT", Host=address("virginia-a")),
+            id="no_service",
+            marks=long,
+        ),
+        pytest.param(lambda cluster: WebSocket(cluster, "virginia"), id="websocket", marks=long),
+        pytest.param(lambda _: get(f"http://{address('virginia-a')}:81/"), id="tcp", marks=long),
+    ],
+)
+def test_one_write_at_the_standby_keeps_the_hold_and_the_page_names_both(new_cluster, write):
+    cluster = prepare(new_cluster)
+    listener = {"address": "0.0.0.0:81", "tcp": "web"}
+    cluster.file("virginia.yaml").append("balancer/listen", listener)
+    cluster.servers["virginia-web-1"] = cluster.add("virginia-web-1", Shop)
+    with uplink_lost(settled(cluster)):
+        write(cluster)
+        use(cluster, 5)
+        assert waiting(cluster, "virginia")  # so the hold no longer depends on one edge
+    hold_stays(cluster)
+    assert BOTH_SERVED.lower() in pages(cluster)
+
+    cluster.output("drain", f"{NEAREST}@dublin")
+    cluster.wait(SPREAD_S)
+    assert "region_held" not in dict(cluster.problems())
+
+
+@long
+def test_a_write_without_a_response_counts(new_cluster):
+    cluster = settled(prepare(new_cluster))
+    with uplink_lost(cluster):
+        cluster.servers["virginia-web-1"].delay_s = 50
+        Connection(cluster, "virginia").send_request("/", "POST")
+        cluster.wait(0.1)
+        cluster.servers["virginia-web-1"].delay_s = 0
+    hold_stays(cluster)
+
+
+@long
+@pytest.mark.parametrize(
+    ("size", "node"),
+    [({"nodes_per_region": 2}, "virginia-b"), ({"region_count": 3}, "mumbai")],
+    ids=["second_node", "third_region"],
+)
+def test_a_write_at_any_node_of_any_standby_counts(new_cluster, size, node):
+    cluster = settled(prepare(new_cluster, **size))
+    with uplink_lost(cluster):
+        request(cluster, node, "POST")
+    hold_stays(cluster)
+
+
+@pytest.mark.parametrize("after_s", [0, pytest.param(WATCH_S - 5, marks=long)])
+def test_a_client_with_a_cached_answer_brings_the_hold_back(new_cluster, after_s):
+    cluster = settled(prepare(new_cluster))
+    with uplink_lost(cluster):
+        pass
+    clients_return(cluster)
+    cluster.wait(after_s)
+    assert request(cluster, "virginia", "POST").body == b"virginia-web-1"
+    hold_stays(cluster)
+    assert BOTH_SERVED.lower() in pages(cluster)
+
+
+# Silence is no evidence
+
+
+@long
+@pytest.mark.parametrize("node", ["virginia-b", "dublin-b", "edge-2"])
+def test_after_a_restart_of_a_node_the_hold_stays(new_cluster, node):
+    cluster = settled(prepare(new_cluster, nodes_per_region=2))
+    with uplink_lost(cluster):
+        cluster.kill(node)
+        cluster.start(node)
+        cluster.wait(12)
+    hold_stays(cluster, within_s=10)
+
+
+@long
+@pytest.mark.parametrize("node", ["virginia-b", "edge-2"])
+def test_so_it_does_if_a_node_restarts_while_clients_may_still_come(new_cluster, node):
+    cluster = settled(prepare(new_cluster, nodes_per_region=2))
+    with uplink_lost(cluster):
+        pass
+    clients_return(cluster)
+    cluster.kill(node)
+    cluster.start(node)
+    hold_stays(cluster, within_s=15)
+
+
+@long
+@pytest.mark.parametrize("node", ["virginia-b", "mumbai"])
+def test_a_standby_node_that_is_not_heard_keeps_the_hold(new_cluster, node):
+    cluster = settled(prepare(new_cluster, nodes_per_region=2, region_count=3))
+    with uplink_lost(cluster):
+        cluster.kill(node)
+    hold_stays(cluster, within_s=25)
+
+
+@long
+def test_a_standby_of_an_earlier_version_keeps_the_hold(new_cluster, monkeypatch):
+    report = ServiceUseReporter.report
+    monkeypatch.setattr(
+        ServiceUseReporter,
+        "report",
+        lambda self: {} if self._context.region == "virginia" else report(self),
+    )
+    cluster = settled(prepare(new_cluster))
+    with uplink_lost(cluster):
+        pass
+    hold_stays(cluster)
+
+
+@long
+def test_a_region_with_another_balancer_keeps_the_hold(new_cluster):
+    cluster = prepare(new_cluster, region_count=3)
+    use_other_balancer(cluster, "mumbai")
+    with uplink_lost(settled(cluster)):
+        pass
+    hold_stays(cluster)
+
+
+@long
+def test_so_does_a_standby_whose_clients_bypass_the_proxy(new_cluster):
+    cluster = prepare(new_cluster)
+    addresses = {"virginia": [address("virginia-a"), address("virginia-web-1")]}
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", addresses=addresses)
+    site = [name for name, host in network.hosts.items() if host.site == "virginia"]
+    with cut(settled(cluster), site, sorted(network.hosts.keys() - {*site, "clients"})):
+        for _ in range(DELAY_S + 10):
+            cluster.resolve(edge="edge-2")
+            request(cluster, "dublin", "POST")
+            cluster.wait(1)
+    cluster.wait(15)
+    assert waiting(cluster)
+
+
+# The primary hasn't served throughout
+
+
+@long
+def test_a_primary_that_lost_its_servers_meanwhile_stays_held(new_cluster):
+    cluster = prepare(new_cluster)
+    with uplink_lost(settled(cluster)):
+        cluster.kill("dublin-web-1")
+        cluster.wait(SERVERS_LOST_S)
+        cluster.start("dublin-web-1")
+        cluster.wait(10)
+    hold_stays(cluster)
+
+
+@pytest.mark.parametrize(
+    "writes_at",
+    [pytest.param((), marks=long), ("virginia",), pytest.param(("dublin", "virginia"), marks=long)],
+    ids=["nowhere", "standby", "both"],
+)
+def test_if_the_primary_site_loses_its_uplink_the_hold_stays(new_cluster, writes_at):
+    cluster = settled(prepare(new_cluster, edge_count=3, region_count=3))
+    with uplink_lost(cluster, "dublin", writes_at=writes_at):
+        use(cluster, 5, writes_at=writes_at)
+    hold_stays(cluster)
+    assert (BOTH_SERVED.lower() in pages(cluster)) is ("dublin" in writes_at)
+
+
+# Operators
+
+
+@long
+@pytest.mark.parametrize("on", ["edge-1", "edge-2"])
+def test_the_drain_of_an_operator_is_never_withdrawn(new_cluster, on):
+    cluster = settled(prepare(new_cluster))
+    with uplink_lost(cluster):
+        cluster.output("drain", f"{NEAREST}@dublin", "--break-glass", "--reason", "a test", on=on)
+    cluster.wait(WATCH_S + 10)
+    assert all_name(cluster, "virginia")
+    assert [one.action for one in cluster.status().overrides] == ["drain"]
+
+
+@long
+def test_a_suspended_hold_does_not_refuse_a_drain_that_expires(new_cluster):
+    cluster = settled(prepare(new_cluster))
+    with uplink_lost(cluster):
+        pass
+    clients_return(cluster)
+    cluster.output("drain", f"{NEAREST}@dublin", "--for", "1h", on="edge-2")
+    hold_stays(cluster)
