@@ -173,7 +173,8 @@ class ProvisionalHold:
     def _primary_objections(self, uses: Uses) -> Iterator[str]:
         # An edge that has just started needs the hold, or it would answer with a lost primary.
         for node in sorted(self.nodes & uses.keys()):
-            since_ms = min((use.since_ms for use in uses[node].values()), default=math.inf)
+            rows = (uses[node].get(name) for name in self.primaries)
+            since_ms = min((use.since_ms for use in rows if use), default=math.inf)
             if since_ms > self.lost_ms:
                 yield f"{node} can't report on the whole time"
 
@@ -197,9 +198,9 @@ def also_served(hold: Hold, uses: Uses) -> list[str]:
     for node, by_service in uses.items():
         region = region_of_node(node)
         since_ms = hold.since_ms + (HOLD_SPREAD_MS if region == target.region else -SAME_LOSS_MS)
-        for use in by_service.values():
-            is_used = max(use.served_ms, use.written_ms or 0) > since_ms
-            if is_used and target.service in {"", use.service}:
+        for name in by_service.keys() & {target.service} if target.service else by_service:
+            use = by_service[name]
+            if max(use.served_ms, use.written_ms or 0) > since_ms:
                 regions.setdefault(use.service, set()).add(region)
     both = (names for names in regions.values() if target.region in names)
     return sorted(set[str]().union(*both) - {target.region})

@@ -102,14 +102,13 @@ class ServiceUseReporter(Component):
         return {SERVICE_USES.name: [list(row) for row in rows]}
 
     def _ready_services(self) -> set[str]:
-        """Return those whose clients this node would give to its own servers."""
+        """Return those for which this node has servers, and takes clients."""
         plan, status = self._plans.plan, self._publisher.status
         assert plan.balancer is not None
         if status.draining or status.is_withdrawn or not has_servers(plan.balancer, status):
             return set()
         lost = find_lost_pools(plan, self._services, status, since_ms=lambda _: 0)
-        held = {name for name, names in status.held.items() if self._context.region in names}
-        return self._watches.keys() - held - {row.service for row in lost if row.is_last}
+        return self._watches.keys() - {row.service for row in lost if row.is_last}
 
     def _observe(self, service: str, now_ms: int, *, is_ready: bool) -> ServiceUse:
         watch = self._watches[service]
@@ -119,8 +118,13 @@ class ServiceUseReporter(Component):
         connects = sum(count("gslb_tcp_connections_total", pool=one, result="ok") for one in pools)
         is_connected = any(count("gslb_tcp_active_connections", pool=one) for one in pools)
 
-        watch.ready_since_ms = (watch.ready_since_ms or now_ms) if is_ready else None
+        is_held = self._context.region in self._publisher.status.held.get(service, ())
+        watch.ready_since_ms = (
+            (watch.ready_since_ms or now_ms) if is_ready and not is_held else None
+        )
         responses = count("gslb_service_requests_total", service=service, result="ok")
+        if is_held:
+            watch.served.count = None  # it only finishes the requests from before
         served_ms = watch.served.observe(responses + connects, now_ms)
         written_ms = None
         if watch.counts_writes:

@@ -588,6 +588,13 @@ GUARDS = [
         "tests/simulated/primaries/test_manual_failback.py -k websockets_move",
     ),
     Guard(
+        34,
+        "gslb/control/overrides/provisional_holds.py",
+        "elif use.written_ms > began_ms:",
+        "elif False:",
+        "tests/simulated/primaries/test_provisional_holds.py -k post",
+    ),
+    Guard(
         35,
         "gslb/balancer/proxy/servers/upstream_request.py",
         "elif self._downstream.wants_write():",

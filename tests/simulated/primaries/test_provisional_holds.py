@@ -11,7 +11,7 @@ import pytest
 from gslb.control.overrides.manual_failback import SAME_LOSS_MS
 from gslb.control.overrides.service_use import ServiceUseReporter
 from gslb.tools.demo.clients import get
-from tests.simulation.active_passive import cut, waiting
+from tests.simulation.active_passive import cut, set_health, waiting
 from tests.simulation.applications import Shop
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import use_node_keys
@@ -330,6 +330,22 @@ def test_if_the_primary_site_loses_its_uplink_the_hold_stays(new_cluster, writes
         use(cluster, 5, writes_at=writes_at)
     hold_stays(cluster)
     assert (BOTH_SERVED.lower() in pages(cluster)) is ("dublin" in writes_at)
+
+
+@long
+def test_a_request_that_finishes_in_a_held_region_is_no_reason_for_a_page(new_cluster):
+    cluster = settled(prepare(new_cluster))
+    server = cluster.servers["dublin-web-1"]
+    server.delay_s = 25
+    connection = Connection(cluster, "dublin")
+    connection.send_request("/")
+    cluster.wait(0.1)
+    server.delay_s = 0
+    set_health(cluster, "dublin", 503)
+    cluster.until(lambda: all_name(cluster, "virginia"), within_s=18)
+    use(cluster, 25, writes_at=["virginia"])
+    assert connection.read_until(b"-web-1").endswith(b"dublin-web-1")
+    assert BOTH_SERVED.lower() not in pages(cluster)
 
 
 # Operators
