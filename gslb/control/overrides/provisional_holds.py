@@ -41,7 +41,7 @@ HOLD_SPREAD_MS = 5000
 Uses = Mapping[str, Mapping[str, ServiceUse]]
 
 
-class Step(Enum):
+class HoldStep(Enum):
     """What the edge must do with a hold now."""
 
     WAIT = auto()
@@ -50,10 +50,10 @@ class Step(Enum):
     CONFIRM = auto()
 
 
-class Verdict(NamedTuple):
+class HoldVerdict(NamedTuple):
     """A step, and for CONFIRM the reason, in which "it" is the target of the hold."""
 
-    step: Step
+    step: HoldStep
     reason: str = ""
 
 
@@ -118,14 +118,14 @@ class ProvisionalHold:
         lost_ms = hold.since_ms - round(1000 * max(one.failover_delay_s for one in services))
         return cls(hold, services, primaries, nodes, apart, lost_ms)
 
-    def judge(self, hold: Hold, uses: Uses, now: float, *, is_up: bool) -> Verdict:
+    def judge(self, hold: Hold, uses: Uses, now: float, *, is_up: bool) -> HoldVerdict:
         """Decide on the edge's present `hold` of the target, which `is_up` at this edge or not."""
         if hold != self.hold:
-            return Verdict(Step.CONFIRM, "it has failed again")
+            return HoldVerdict(HoldStep.CONFIRM, "it has failed again")
         regions = {"", *(name for service in self.services for name in service.region_names)}
         self.nodes.update(node for node in uses if region_of_node(node) in regions)
         if objection := next(self._standby_objections(uses), ""):
-            return Verdict(Step.CONFIRM, objection)
+            return HoldVerdict(HoldStep.CONFIRM, objection)
         standby_nodes = {node for node, _ in self._standby_pairs()}
 
         if self._suspended_until is not None:
@@ -133,10 +133,10 @@ class ProvisionalHold:
                 self._decide_by = min(self._decide_by, now + MEETING_S)
                 return self._await(f"{min(unheard)} doesn't report", now)
             self._decide_by = math.inf
-            return Verdict(Step.WAIT if now < self._suspended_until else Step.WITHDRAW)
+            return HoldVerdict(HoldStep.WAIT if now < self._suspended_until else HoldStep.WITHDRAW)
 
         if objection := next(self._primary_objections(uses), ""):
-            return Verdict(Step.CONFIRM, objection)
+            return HoldVerdict(HoldStep.CONFIRM, objection)
         unheard = self.nodes - uses.keys()
         is_apart = unheard == self.apart and not standby_nodes <= unheard
         self._decide_by = math.inf if is_apart else min(self._decide_by, now + MEETING_S)
@@ -146,10 +146,14 @@ class ProvisionalHold:
             return self._await("it is still down", now)
         self._decide_by = math.inf
         self._suspended_until = now + max(one.ttl_max_s for one in self.services) + CLIENT_CACHE_S
-        return Verdict(Step.SUSPEND)
+        return HoldVerdict(HoldStep.SUSPEND)
 
-    def _await(self, missing: str, now: float) -> Verdict:
-        return Verdict(Step.WAIT) if now < self._decide_by else Verdict(Step.CONFIRM, missing)
+    def _await(self, missing: str, now: float) -> HoldVerdict:
+        return (
+            HoldVerdict(HoldStep.WAIT)
+            if now < self._decide_by
+            else HoldVerdict(HoldStep.CONFIRM, missing)
+        )
 
     def _standby_pairs(self) -> Iterator[tuple[str, str]]:
         """Yield each node of a standby, with the service."""
