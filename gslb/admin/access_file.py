@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import datetime as dt
 import json
+import os
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from hashlib import sha256
@@ -84,6 +85,17 @@ class AdminCertificate:
     certificate: str
     key: str = field(repr=False)
     fingerprint: str
+
+
+def token_from_environment() -> str:
+    """Return $GSLB_ADMIN_TOKEN, without what `$(cat FILE)` keeps of a file from Windows."""
+    token = os.environ.get("GSLB_ADMIN_TOKEN", "").removeprefix("\ufeff").strip()
+    if not (token.isascii() and token.isprintable()):  # http.client's error would show it
+        raise GslbError(
+            "GSLB_ADMIN_TOKEN has a line break, or a character that isn't ASCII: set it to the "
+            "token alone"
+        )
+    return token
 
 
 def certificate_fingerprint(der: bytes) -> str:

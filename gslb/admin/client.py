@@ -22,7 +22,12 @@ from pydantic import ValidationError
 
 from gslb import __version__
 from gslb.admin import unix_socket
-from gslb.admin.access_file import AccessUrl, AdminUrl, certificate_fingerprint
+from gslb.admin.access_file import (
+    AccessUrl,
+    AdminUrl,
+    certificate_fingerprint,
+    token_from_environment,
+)
 from gslb.admin.operators import OPEN_PATHS, PRIVILEGED_READS, V1, full_path
 from gslb.admin.responses import NodeVersion
 from gslb.balancer.own_address import is_loopback
@@ -172,7 +177,7 @@ def _request(
     if query:
         target += "?" + urllib.parse.urlencode(query)
     headers = {"Content-Type": "application/json"} if isinstance(body, Mapping) else {}
-    token = token or os.environ.get("GSLB_ADMIN_TOKEN")
+    token = token or token_from_environment()
     data = json.dumps(body).encode() if isinstance(body, Mapping) else body
 
     secure = address.scheme == "https"

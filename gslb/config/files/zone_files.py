@@ -61,7 +61,7 @@ class ZoneFiles:
             try:
                 data = self._texts.read(path, BYTES_MAX)
             except OSError as error:
-                raise ValueError(f"can't read {path}: {error.strerror}") from None
+                raise ValueError(f"can't read {path}: {error.strerror}") from error
             if len(data) > BYTES_MAX:
                 raise ValueError(f"{path} is longer than {BYTES_MAX >> 20} MiB")
             self._contents_by_path[path] = data

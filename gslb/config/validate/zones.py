@@ -331,11 +331,10 @@ class ZoneCheck:
         try:
             files.main()
         except ValueError as error:
-            self._document.add_at(
-                (*self._path, "file"),
-                str(error),
-                "write the path relative to this file's directory",
-            )
+            remedy = "split it with $INCLUDE"
+            if isinstance(error.__cause__, OSError):
+                remedy = "write the path relative to this file's directory"
+            self._document.add_at((*self._path, "file"), str(error), remedy)
             return None
         return files
 

@@ -130,7 +130,7 @@ def _read_public_keys(directory: Path) -> dict[str, str]:
     owners: dict[str, str] = {}
     for file in sorted(directory.glob(f"{HOSTS}/*/{NODE_KEY}")):
         try:
-            key = public_key_of(file.read_text().strip())
+            key = public_key_of(file.read_text("utf-8-sig").strip())
         except ValueError:
             raise GslbError(f"{file} is damaged: restore it from your backup") from None
         if key in owners:  # neither host could be removed without the other

@@ -8,14 +8,18 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
 import shutil
 import tempfile
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from gslb.admin.access_file import ACCESS_FILE, Access, certificate_fingerprint
+from gslb.admin.access_file import (
+    ACCESS_FILE,
+    Access,
+    certificate_fingerprint,
+    token_from_environment,
+)
 from gslb.common import json_documents
 from gslb.config.compile.certificate_names import automatic_names
 from gslb.config.compile.plan import compile_plan
@@ -165,14 +169,16 @@ def revoke(folder: ClusterFolder, recovery: Recovery, named: Sequence[str]) -> N
         addresses[lost.region] = [*addresses.get(lost.region, ()), *lost.region_addresses]
 
     # Commands and the dashboard send their tokens to the edges.
-    token = Access.read(folder.path / ACCESS_FILE).token or os.environ.get("GSLB_ADMIN_TOKEN", "")
+    token = Access.read(folder.path / ACCESS_FILE).token or token_from_environment()
     tokens = [new_token(), *recovery.tokens, token]
     holders = change.replace_token(tokens[1:], tokens[0], revokes_others=bool(edges))
     findings = trust_findings(added_credentials(config, change.check()))
 
     names = automatic_names(config, compile_plan(config))
     certificates = [name for name in names if edges or names[name].regions.intersection(nodes)]
-    keys = [(folder.path / HOSTS / host / NODE_KEY).read_text().strip() for host in edges]
+    keys = [
+        (folder.path / HOSTS / host / NODE_KEY).read_text("utf-8-sig").strip() for host in edges
+    ]
     tasks = _tasks(folder, hosts, holders, has_edge=bool(edges))
     recovery = replace(
         recovery,

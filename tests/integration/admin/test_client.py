@@ -6,6 +6,7 @@ import socket
 import pytest
 
 from gslb.admin import client, unix_socket
+from gslb.errors import GslbError
 from tests.support.clusters.sandbox import free_port
 from tests.support.http.http_stub import StubHandler, http_stub
 
@@ -42,6 +43,27 @@ def test_a_command_without_the_token_says_where_to_put_it(node):
     ) as refused:
         client.request_json(node, "/token")
     assert refused.value.body["error"] == str(refused.value)  # some commands show the body
+
+
+class Echo(StubHandler):
+    def do_GET(self):
+        self.reply(200, json.dumps({"got": self.headers["Authorization"]}).encode())
+
+
+@pytest.mark.parametrize("token", ["secret\r", " secret\r\n", "\ufeffsecret"])
+def test_a_token_from_a_file_of_windows_works(monkeypatch, token):
+    monkeypatch.setenv("GSLB_ADMIN_TOKEN", token)
+    with http_stub(Echo) as server:
+        answer = client.request_json(f"http://127.0.0.1:{server.server_port}", "/status")
+    assert answer == {"got": "Bearer secret"}
+
+
+@pytest.mark.parametrize("token", ["name\nsecret", "\u201csecret\u201d"])
+def test_a_token_that_no_header_can_carry_is_not_shown(node, monkeypatch, token):
+    monkeypatch.setenv("GSLB_ADMIN_TOKEN", token)
+    with pytest.raises(GslbError, match="GSLB_ADMIN_TOKEN has a line break") as refused:
+        client.request_json(node, "/status")
+    assert "secret" not in str(refused.value)
 
 
 def test_a_node_that_hangs_is_not_one_that_does_not_run():
