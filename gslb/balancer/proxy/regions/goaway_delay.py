@@ -19,7 +19,7 @@ from gslb.balancer.proxy.regions.facts import KnownRegions
 
 DELAY_S = 60.0
 # Java keeps an address for this long, whatever its TTL (`networkaddress.cache.ttl`).
-CLIENT_CACHE_S = 30.0
+JAVA_DNS_CACHE_S = 30.0
 
 
 class GoawayDelay:
@@ -44,7 +44,7 @@ class GoawayDelay:
     @property
     def _ends_at(self) -> float:
         """When every client that follows DNS would get another address."""
-        return self._began_at + max(DELAY_S, self._ttl_s + CLIENT_CACHE_S)
+        return self._began_at + max(DELAY_S, self._ttl_s + JAVA_DNS_CACHE_S)
 
     def _due_at(self, connection: ClientSide) -> float:
         if self._is_drill and connection.opened_at < self._began_at:
