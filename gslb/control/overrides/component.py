@@ -257,6 +257,12 @@ class OverrideControl(Component):
         self.overrides.suspended &= {one.stamp for one in self.unconfirmed_holds().values()}
         self.overrides.suspended.add(hold.stamp)
 
+    def is_undrained(self, hold: Hold) -> bool:
+        """Whether a hold is suspended, and its region was undrained by a command that couldn't see it."""
+        entry = self.overrides.entries.get((hold.parsed_target.region, STATE_SLOT))
+        is_later = isinstance(entry, Removal) and not entry.lease_id and entry.stamp > hold.stamp
+        return is_later and hold.stamp in self.overrides.suspended
+
     def withdraw_hold(self, hold: Hold, text: str) -> None:
         """Forget a hold of `begin_holds`."""
         emit(log, "failback", hold.target, "withdrawn", text)

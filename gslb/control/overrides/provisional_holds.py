@@ -9,7 +9,8 @@ writes. Such a hold is **provisional**:
 1. While the sides are apart, it applies at this edge. The first write at a standby confirms it.
 2. When they have met, it is suspended if the primary has served throughout, and every node of every
    standby reports no write. The edge then answers with the primary again.
-3. Clients may have cached the standby's address, so a write there still confirms it for a while.
+3. Clients may have cached the standby's address, or a connection to it, so a write there still
+   confirms it for a while.
 4. Only then is it withdrawn.
 
 Whatever is unknown confirms the hold. That includes a restart of this edge: the hold is on its disk,
@@ -24,6 +25,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import NamedTuple
 
+from gslb.config.schema.region import BalancerSection
 from gslb.control.overrides.manual_failback import SAME_LOSS_MS
 from gslb.control.overrides.models import ServiceUse
 from gslb.health.overrides import Hold
@@ -66,6 +68,8 @@ class ProvisionalHold:
         nodes: The other edges, and the nodes of the services' regions.
         apart: Those of them that were silent when the hold began.
         lost_ms: When the loss began.
+        watch_s: For how long clients may still come to a standby once the hold is suspended.
+        has_moved_clients: Whether the edge would already have confirmed an ordinary hold.
     """
 
     hold: Hold
@@ -74,6 +78,8 @@ class ProvisionalHold:
     nodes: set[str]
     apart: frozenset[str]
     lost_ms: int
+    watch_s: float
+    has_moved_clients: bool = False
     _decide_by: float = math.inf
     _suspended_until: float | None = None
 
@@ -84,7 +90,7 @@ class ProvisionalHold:
         services: Iterable[Service],
         serving: Mapping[str, Collection[str]],
         is_heard: Mapping[str, bool],
-        node_counts: Mapping[str, int],
+        balancers: Mapping[str, BalancerSection],
     ) -> ProvisionalHold | None:
         """Return None unless the primary may be serving behind a partition, and the nodes can tell.
 
@@ -93,7 +99,7 @@ class ProvisionalHold:
             services: All with a manual failback.
             serving: The regions that had the clients before the hold, by service.
             is_heard: Whether this edge hears each of the nodes that it knows.
-            node_counts: How many nodes each region has at least.
+            balancers: The settings of the regions that have gslb's own.
         """
         target = hold.parsed_target
         services = [
@@ -108,7 +114,10 @@ class ProvisionalHold:
             region: {node for node in is_heard if region_of_node(node) == region}
             for region in (*regions, "")
         }
-        if any(len(by_region[region]) < node_counts.get(region, 1) for region in regions):
+        if any(
+            region not in balancers or len(by_region[region]) < (balancers[region].nodes or 1)
+            for region in regions
+        ):
             return None
         nodes = set[str]().union(*by_region.values())
         apart = frozenset(node for node in nodes if not is_heard[node])
@@ -116,7 +125,9 @@ class ProvisionalHold:
             return None
         primaries = {one.name: next(iter(serving[one.name])) for one in services}
         lost_ms = hold.since_ms - round(1000 * max(one.failover_delay_s for one in services))
-        return cls(hold, services, primaries, nodes, apart, lost_ms)
+        kept_s = max(CLIENT_CACHE_S, *(balancers[one].timeouts.keepalive_s for one in regions))
+        watch_s = max(one.ttl_max_s for one in services) + kept_s
+        return cls(hold, services, primaries, nodes, apart, lost_ms, watch_s)
 
     def judge(self, hold: Hold, uses: Uses, now: float, *, is_up: bool) -> HoldVerdict:
         """Decide on the edge's present `hold` of the target, which `is_up` at this edge or not."""
@@ -145,7 +156,7 @@ class ProvisionalHold:
         if not is_up:
             return self._await("it is still down", now)
         self._decide_by = math.inf
-        self._suspended_until = now + max(one.ttl_max_s for one in self.services) + CLIENT_CACHE_S
+        self._suspended_until = now + self.watch_s
         return HoldVerdict(HoldStep.SUSPEND)
 
     def _await(self, missing: str, now: float) -> HoldVerdict:
@@ -182,7 +193,7 @@ class ProvisionalHold:
             if since_ms > self.lost_ms:
                 yield f"{node} can't report on the whole time"
 
-        has_served = False
+        served: list[ServiceUse] = []
         for service, region in self.primaries.items():
             nodes = {node for node in self.nodes if region_of_node(node) == region}
             if not nodes <= uses.keys():
@@ -190,9 +201,18 @@ class ProvisionalHold:
             own = [uses[node][service] for node in nodes if service in uses[node]]
             if not any((use.ready_since_ms or math.inf) <= self.lost_ms for use in own):
                 yield f"{region} couldn't serve {service} throughout"
-            has_served = has_served or any(use.served_ms > self.hold.since_ms for use in own)
-        if not has_served:
+            served += [use for use in own if use.served_ms > self.hold.since_ms]
+        if not served:
             yield "it has served no client since then"
+
+        # If it was the primary's site that was cut off, clients reach it again just as the sides
+        # meet. That proves nothing. But a standby without any client has taken over from nobody.
+        reads = (uses.get(node, {}).get(service) for node, service in self._standby_pairs())
+        is_unbroken = any(
+            (use.serving_since_ms or math.inf) <= self.hold.since_ms for use in served
+        )
+        if not is_unbroken and any(use and use.served_ms > self.lost_ms for use in reads):
+            yield "a standby has had clients, and the primary hasn't had any for a time"
 
 
 def also_served(hold: Hold, uses: Uses) -> list[str]:

@@ -25,19 +25,28 @@ from gslb.steering.standbys import has_manual_failback, is_configured_standby
 
 # A reported time is renewed only after this long, because the edges fetch each change.
 PRECISION_MS = 5000
+# A region that has served nobody for this long may be cut off. The default failover delay is longer.
+PAUSE_MS = 10_000
 
 
 @dataclass(slots=True)
 class _LastUse:
-    """When a counter was last seen to change; 0 for never."""
+    """When a counter was last seen to change, and since when it has done so without a pause."""
 
     count: int | None = None
-    at_ms: int = 0
+    at_ms: int = 0  # for the report; 0 for never
+    exactly_at_ms: int = 0
+    since_ms: int | None = None
 
     def observe(self, count: int, now_ms: int, *, is_in_use: bool = False) -> int:
         has_changed = self.count is not None and count != self.count
-        if (has_changed or is_in_use) and now_ms - self.at_ms >= PRECISION_MS:
-            self.at_ms = now_ms
+        if now_ms - self.exactly_at_ms >= PAUSE_MS:
+            self.since_ms = None
+        if has_changed or is_in_use:
+            self.exactly_at_ms = now_ms
+            self.since_ms = self.since_ms or now_ms
+            if now_ms - self.at_ms >= PRECISION_MS:
+                self.at_ms = now_ms
         self.count = count
         return self.at_ms
 
@@ -134,4 +143,5 @@ class ServiceUseReporter(Component):
             written_ms = watch.written.observe(
                 writes + connects, now_ms, is_in_use=is_connected or has_uncounted_clients
             )
-        return ServiceUse(service, watch.since_ms, watch.ready_since_ms, served_ms, written_ms)
+        times = watch.ready_since_ms, served_ms, written_ms, watch.served.since_ms
+        return ServiceUse(service, watch.since_ms, *times)

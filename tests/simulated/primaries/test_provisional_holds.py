@@ -30,7 +30,7 @@ from tests.simulation.trace import NEAREST
 DELAY_S = 5
 OTHER = "other.example.com"
 BOTH_SERVED = "Both dublin and virginia have served"
-WATCH_S = 10 + 60  # the TTL, and the caches of clients
+WATCH_S = 10 + 75  # the TTL, and `timeouts.keepalive`
 long = pytest.mark.long
 
 
@@ -232,6 +232,21 @@ def test_a_client_with_a_cached_answer_brings_the_hold_back(new_cluster, after_s
     assert BOTH_SERVED.lower() in pages(cluster)
 
 
+@long
+def test_so_does_one_that_has_kept_its_connection(new_cluster):
+    cluster = prepare(new_cluster)
+    cluster.file("virginia.yaml").update("balancer", timeouts={"keepalive": "2m"})
+    with uplink_lost(settled(cluster)):
+        connection = Connection(cluster, "virginia")
+        connection.send_request("/")
+        connection.read_until(b"-web-1")
+    clients_return(cluster)
+    cluster.wait(110)
+    connection.send_request("/", "POST")
+    assert connection.read_until(b"-web-1").endswith(b"virginia-web-1")
+    hold_stays(cluster)
+
+
 # Silence is no evidence
 
 
@@ -333,6 +348,28 @@ def test_if_the_primary_site_loses_its_uplink_the_hold_stays(new_cluster, writes
 
 
 @long
+@pytest.mark.parametrize("has_clients_before", [False, True])
+def test_clients_that_reach_it_only_when_the_link_returns_do_not_count(
+    new_cluster, has_clients_before
+):
+    cluster = settled(prepare(new_cluster, edge_count=3, region_count=3))
+    use(cluster, 5 * has_clients_before)
+    with uplink_lost(cluster, "dublin", writes_at=()):
+        assert request(cluster, "virginia").body == b"virginia-web-1"
+    request(cluster, "dublin")
+    hold_stays(cluster)
+
+
+@long
+def test_one_request_is_enough_if_the_standby_has_had_no_client(new_cluster):
+    cluster = settled(prepare(new_cluster))
+    with uplink_lost(cluster, writes_at=()):
+        request(cluster, "dublin", "POST")
+        cluster.wait(15)
+    clients_return(cluster)
+
+
+@long
 def test_a_request_that_finishes_in_a_held_region_is_no_reason_for_a_page(new_cluster):
     cluster = settled(prepare(new_cluster))
     server = cluster.servers["dublin-web-1"]
@@ -370,3 +407,18 @@ def test_a_suspended_hold_does_not_refuse_a_drain_that_expires(new_cluster):
     clients_return(cluster)
     cluster.output("drain", f"{NEAREST}@dublin", "--for", "1h", on="edge-2")
     hold_stays(cluster)
+
+
+@long
+@pytest.mark.parametrize("on", ["edge-1", "edge-2"])
+@pytest.mark.parametrize("target", ["dublin", f"{NEAREST}@dublin"])
+def test_an_undrain_ends_a_suspended_hold_for_good(new_cluster, target, on):
+    cluster = settled(prepare(new_cluster))
+    with uplink_lost(cluster):
+        pass
+    clients_return(cluster)
+    cluster.output("undrain", target, on=on)
+    cluster.wait(SPREAD_S)
+    request(cluster, "virginia", "POST")
+    cluster.wait(10)
+    assert all_name(cluster, "dublin")
