@@ -336,9 +336,9 @@ _ALL = (
         _per_service,
     ),
     Metric(
-        "gslb_standby_writes_total",
+        "gslb_service_writes_total",
         "counter",
-        "Requests that may write, in a region that is a standby with a manual failback.",
+        "Requests that may write, in a region that has a service with a manual failback.",
         ("service",),
         each=_per_service,
         exported=False,

@@ -51,6 +51,11 @@ def follows_leader(chain: Iterable[Policy]) -> bool:
     return any(isinstance(policy, Leader) for policy in chain)
 
 
+def has_manual_failback(service: Service) -> bool:
+    """Whether a region of this service may be held. A `leader` needs no failback."""
+    return service.is_active_passive and not follows_leader(service.chain)
+
+
 def fences(chain: Iterable[Policy]) -> list[Fence]:
     """Return the fences in a chain. Only a shared host has several: see `with_fences_of`."""
     return [policy for policy in chain if isinstance(policy, Fence)]

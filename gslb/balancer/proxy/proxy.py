@@ -32,7 +32,7 @@ from gslb.balancer.proxy.regions.primary import PrimaryGate
 from gslb.balancer.proxy.regions.region_failover import RegionFailover
 from gslb.balancer.proxy.regions.region_retry import RegionRetries
 from gslb.balancer.proxy.regions.spillover import SpilloverForwarder
-from gslb.balancer.proxy.regions.standby_writes import counting_steps
+from gslb.balancer.proxy.regions.write_counter import counting_steps
 from gslb.balancer.proxy.reports.channel import NO_CONTROL, ControlChannel
 from gslb.balancer.proxy.reports.outcome_reporter import OutcomeReporter
 from gslb.balancer.proxy.reports.sessions import SessionLookups, SessionSender, UsedSessionSender

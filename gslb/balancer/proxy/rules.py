@@ -72,7 +72,7 @@ class Rules:
         pools: The worker's pools, by name.
         own_edits: The changes to the proxy's own errors and redirects.
         is_shedding: Whether requests take the `shedding_steps` of their route.
-        counting_steps: See standby_writes.py. Set them before `configure`.
+        counting_steps: See write_counter.py. Set them before `configure`.
     """
 
     def __init__(

@@ -48,7 +48,9 @@ from gslb.health.overrides import (
 from gslb.health.precedence import combine
 from gslb.model import (
     Candidate,
+    Client,
     OverrideTarget,
+    Policy,
     Region,
     RegionStatus,
     Service,
@@ -56,8 +58,11 @@ from gslb.model import (
     Status,
     service_key,
 )
-from gslb.steering.restrictions import fenced_groups
-from gslb.steering.standbys import has_manual_failback, without_standbys
+from gslb.steering.engine import Ranking
+from gslb.steering.policies.failover import Failover
+from gslb.steering.policies.fence import Fence
+from gslb.steering.policies.tiers import Tiers
+from gslb.steering.restrictions import fenced_groups, has_manual_failback
 
 # After a time in which no region could serve, the clients stay where they were for this long.
 # Otherwise chance would decide which region is held after they have all restarted or failed together.
@@ -422,9 +427,19 @@ def regions_with_clients(
     for chain, group in product((service.chain, *service.chains_by_location.values()), groups):
         ranking = tuple(Candidate(one, usable[one].state) for one in pool if one.name in group)
         if ranking and not service.takes_claims:
-            ranking = without_standbys(chain, ranking)
+            ranking = _without_standbys(chain, ranking)
         takers |= {candidate.region: candidate.state for candidate in ranking}
     return {region: takers[region] for region in pool if region in takers}
+
+
+def _without_standbys(chain: Iterable[Policy], ranking: Ranking) -> Ranking:
+    """Only `tiers` and `failover` treat all clients alike, and so make a region a standby."""
+    for policy in chain:
+        if isinstance(policy, (Tiers, Failover)):
+            ranking = policy.apply(ranking, None, Client(0)).candidates
+        elif not isinstance(policy, Fence):
+            return ranking
+    return (min(ranking, key=lambda candidate: candidate.state is State.UNKNOWN),)
 
 
 # Whether one edge's hold applies to the whole cluster

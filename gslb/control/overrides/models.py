@@ -245,7 +245,6 @@ class ServiceUse(NamedTuple):
         served_ms: When its servers last served a client.
         written_ms: When they last got a request that may write, or had a TCP connection. None if the
             node doesn't count those.
-        serving_since_ms: Since when they have served clients without a long pause; None in one.
     """
 
     service: Name
@@ -253,7 +252,6 @@ class ServiceUse(NamedTuple):
     ready_since_ms: UnixMilliseconds | None = None
     served_ms: UnixMilliseconds = 0
     written_ms: UnixMilliseconds | None = None
-    serving_since_ms: UnixMilliseconds | None = None
 
     def on_own_clock(self, ahead_ms: int) -> ServiceUse:
         """Convert the times of a node whose clock is ahead by so much."""
@@ -263,7 +261,6 @@ class ServiceUse(NamedTuple):
             self.ready_since_ms and self.ready_since_ms - ahead_ms,
             self.served_ms and self.served_ms - ahead_ms,
             self.written_ms and self.written_ms - ahead_ms,
-            self.serving_since_ms and self.serving_since_ms - ahead_ms,
         )
 
 

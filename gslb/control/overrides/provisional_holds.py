@@ -205,14 +205,13 @@ class ProvisionalHold:
         if not served:
             yield "it has served no client since then"
 
-        # If it was the primary's site that was cut off, clients reach it again just as the sides
-        # meet. That proves nothing. But a standby without any client has taken over from nobody.
+        # It may be the primary's site that was cut off, with only a monitor for a client. The users
+        # who have read at the standby would then go on to write on both sides. Without a write that
+        # the standby lacks, keeping the hold loses nothing.
         reads = (uses.get(node, {}).get(service) for node, service in self._standby_pairs())
-        is_unbroken = any(
-            (use.serving_since_ms or math.inf) <= self.hold.since_ms for use in served
-        )
-        if not is_unbroken and any(use and use.served_ms > self.lost_ms for use in reads):
-            yield "a standby has had clients, and the primary hasn't had any for a time"
+        has_written = any((use.written_ms or 0) > self.lost_ms for use in served)
+        if not has_written and any(use and use.served_ms > self.lost_ms for use in reads):
+            yield "a standby has had clients, and the primary has got no write"
 
 
 def also_served(hold: Hold, uses: Uses) -> list[str]:
@@ -224,7 +223,9 @@ def also_served(hold: Hold, uses: Uses) -> list[str]:
         since_ms = hold.since_ms + (HOLD_SPREAD_MS if region == target.region else -SAME_LOSS_MS)
         for name in by_service.keys() & {target.service} if target.service else by_service:
             use = by_service[name]
-            if max(use.served_ms, use.written_ms or 0) > since_ms:
+            # At the held region, a connection that is only open doesn't count.
+            written_ms = 0 if region == target.region else use.written_ms or 0
+            if max(use.served_ms, written_ms) > since_ms:
                 regions.setdefault(use.service, set()).add(region)
     both = (names for names in regions.values() if target.region in names)
     return sorted(set[str]().union(*both) - {target.region})

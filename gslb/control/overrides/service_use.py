@@ -21,32 +21,23 @@ from gslb.model import Plan, Service
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
-from gslb.steering.standbys import has_manual_failback, is_configured_standby
+from gslb.steering.restrictions import has_manual_failback
 
 # A reported time is renewed only after this long, because the edges fetch each change.
 PRECISION_MS = 5000
-# A region that has served nobody for this long may be cut off. The default failover delay is longer.
-PAUSE_MS = 10_000
 
 
 @dataclass(slots=True)
 class _LastUse:
-    """When a counter was last seen to change, and since when it has done so without a pause."""
+    """When a counter was last seen to change; 0 for never."""
 
     count: int | None = None
-    at_ms: int = 0  # for the report; 0 for never
-    exactly_at_ms: int = 0
-    since_ms: int | None = None
+    at_ms: int = 0
 
     def observe(self, count: int, now_ms: int, *, is_in_use: bool = False) -> int:
         has_changed = self.count is not None and count != self.count
-        if now_ms - self.exactly_at_ms >= PAUSE_MS:
-            self.since_ms = None
-        if has_changed or is_in_use:
-            self.exactly_at_ms = now_ms
-            self.since_ms = self.since_ms or now_ms
-            if now_ms - self.at_ms >= PRECISION_MS:
-                self.at_ms = now_ms
+        if (has_changed or is_in_use) and now_ms - self.at_ms >= PRECISION_MS:
+            self.at_ms = now_ms
         self.count = count
         return self.at_ms
 
@@ -85,8 +76,7 @@ class ServiceUseReporter(Component):
         previous, self._watches = self._watches, {}
         for service in self._services:
             # With addresses of its own, clients may reach the servers without the proxy.
-            is_direct = region in self._plans.config.services[service.name].addresses
-            counts_writes = is_configured_standby(service, region) and not is_direct
+            counts_writes = region not in self._plans.config.services[service.name].addresses
             watch = previous.get(service.name)
             if watch is None or watch.counts_writes != counts_writes:
                 watch = _Watch(self._context.now_ms(), counts_writes)
@@ -138,10 +128,9 @@ class ServiceUseReporter(Component):
         written_ms = None
         if watch.counts_writes:
             # A Host that names no service may lead to the same servers.
-            writes = sum(count("gslb_standby_writes_total", service=s) for s in (service, OTHER))
+            writes = sum(count("gslb_service_writes_total", service=s) for s in (service, OTHER))
             has_uncounted_clients = bool(scoreboard.old_workers.rows())
             written_ms = watch.written.observe(
                 writes + connects, now_ms, is_in_use=is_connected or has_uncounted_clients
             )
-        times = watch.ready_since_ms, served_ms, written_ms, watch.served.since_ms
-        return ServiceUse(service, watch.since_ms, *times)
+        return ServiceUse(service, watch.since_ms, watch.ready_since_ms, served_ms, written_ms)

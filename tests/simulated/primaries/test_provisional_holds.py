@@ -348,23 +348,21 @@ def test_if_the_primary_site_loses_its_uplink_the_hold_stays(new_cluster, writes
 
 
 @long
-@pytest.mark.parametrize("has_clients_before", [False, True])
-def test_clients_that_reach_it_only_when_the_link_returns_do_not_count(
-    new_cluster, has_clients_before
-):
+def test_a_monitor_in_its_site_does_not_outweigh_readers_at_the_standby(new_cluster):
     cluster = settled(prepare(new_cluster, edge_count=3, region_count=3))
-    use(cluster, 5 * has_clients_before)
+    use(cluster, 5)
     with uplink_lost(cluster, "dublin", writes_at=()):
-        assert request(cluster, "virginia").body == b"virginia-web-1"
-    request(cluster, "dublin")
+        for region in 5 * ("dublin", "virginia"):
+            assert request(cluster, region).status == 200
+            cluster.wait(0.5)
     hold_stays(cluster)
 
 
 @long
-def test_one_request_is_enough_if_the_standby_has_had_no_client(new_cluster):
+def test_one_read_is_enough_if_the_standby_has_had_no_client(new_cluster):
     cluster = settled(prepare(new_cluster))
     with uplink_lost(cluster, writes_at=()):
-        request(cluster, "dublin", "POST")
+        request(cluster, "dublin")
         cluster.wait(15)
     clients_return(cluster)
 

@@ -1,4 +1,4 @@
-"""Counts the requests that may write at a standby. See control/overrides/provisional_holds.py."""
+"""Counts the requests that may write with a manual failback. See control/overrides/provisional_holds.py."""
 
 from __future__ import annotations
 
@@ -8,16 +8,18 @@ from gslb.balancer.routing.pool_services import service_of_host
 from gslb.common.metrics import OTHER
 from gslb.common.telemetry import Counters
 from gslb.model import Plan
-from gslb.steering.standbys import is_configured_standby
+from gslb.steering.restrictions import has_manual_failback
 
 
 def counting_steps(plan: Plan, counters: Counters) -> tuple[Step, ...]:
-    """Return the step that comes before the choice of a server. Only a standby has one."""
+    """Return the step that comes before the choice of a server. Other regions have none."""
     region = plan.balancer.region if plan.balancer is not None else ""
-    if not any(is_configured_standby(service, region) for service in plan.services.values()):
+    if not any(
+        has_manual_failback(one) and region in one.region_names for one in plan.services.values()
+    ):
         return ()
     cells = {
-        name: counters.index("gslb_standby_writes_total", service=name)
+        name: counters.index("gslb_service_writes_total", service=name)
         for name in (*plan.services, OTHER)
     }
 
