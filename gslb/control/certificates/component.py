@@ -103,6 +103,8 @@ class CertificateWatcher(Component):
         # The files whose contents aren't in use. They are tried again, even without a change.
         self._refused: set[KeyPair | str] = set()
         self._retry_at = 0.0
+        # The last certificate with a path to a known CA, if the one in use has none.
+        self._last_trusted: dict[KeyPair | str, CertifiedKey] = {}
 
     async def run(self) -> None:
         while True:
@@ -131,6 +133,7 @@ class CertificateWatcher(Component):
         }
         self.errors = {key: error for key, error in self.errors.items() if key in wanted}
         self._refused &= wanted
+        self._last_trusted = {key: old for key, old in self._last_trusted.items() if key in wanted}
         self._retry_at = 0.0
 
         # The previous keys stay until the next check. Workers need them until they have the Plan,
@@ -250,12 +253,15 @@ class CertificateWatcher(Component):
         new = read_pair(pair)
         if old is None:
             return new, None
-        error = check.error(old, new) or self._lost_names(pairs, pair, new)
-        if error is None:
-            return new, None
-        error = TlsError(f"{pair.certificate} {error}", error.remedy)
-        if check.is_valid(old):
-            raise error
+        if error := check.error(old, new) or self._lost_names(pairs, pair, new):
+            error = TlsError(f"{pair.certificate} {error}", error.remedy)
+            if check.is_valid(old):
+                raise error
+        trusted = self._last_trusted.pop(pair, old)
+        if error is None and check.loses_trust(trusted, new):
+            self._last_trusted[pair] = trusted
+            remedy = "use the full chain, or add its CA to probe.ca if clients trust it"
+            error = TlsError(f"{pair.certificate} has no path to a known CA", remedy)
         return new, error
 
     def _lost_names(
@@ -299,9 +305,10 @@ class CertificateWatcher(Component):
         *,
         retry: bool,
     ) -> None:
-        """Update `loaded[key]` if `files` have changed, or with `retry` if they were refused."""
+        """Update `loaded[key]` if `files` have changed, or with `retry` if they had a problem."""
         stamp = tuple(file_stamp(path) for path in files)
-        if self._file_stamps.get(key) == stamp and not (retry and key in self._refused):
+        is_open = key in self._refused or key in self._last_trusted
+        if self._file_stamps.get(key) == stamp and not (retry and is_open):
             return
         self._file_stamps[key] = stamp
 
@@ -319,7 +326,9 @@ class CertificateWatcher(Component):
         self._refused.discard(key)
         if defect is not None:
             outcome = "it is in use, because the previous one has expired"
-            if isinstance(key, str):
+            if key in self._last_trusted:
+                outcome = "it is in use, although the previous one had such a path"
+            elif isinstance(key, str):
                 outcome = "only its readable certificates are trusted"
             self._report(key, defect, outcome)
         # The first load of a file isn't an event. A recovery or a change of its contents is.

@@ -1,14 +1,14 @@
 """Decides whether a certificate would fail clients that the one before it serves.
 
 A node doesn't know which CAs its clients trust. So it takes the old chain as evidence of what they
-need, and objects only if the same issuer has signed both leaves. With another issuer, a chain that
-the node can't verify may simply be from a CA that it doesn't know.
+need, and objects only if the same issuer has signed both leaves, or a sibling of it the new one. Any
+other chain that the node can't verify may simply be from a CA that it doesn't know.
 """
 
 from __future__ import annotations
 
 import ssl
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from contextlib import suppress
 
 from cryptography import x509
@@ -21,7 +21,7 @@ from gslb.http.tls.material import CertifiedKey
 
 # OpenSSL's X509_V_ERR codes for a missing issuer, a wrong signature and a wrong date. The others,
 # such as for the uses that a leaf permits, don't concern all clients.
-_NO_PATH = frozenset({2, 7, 9, 10, 19, 20, 21})
+_NO_PATH = frozenset({2, 7, 9, 10, 18, 19, 20, 21})
 _LEAF_END = b"-----END CERTIFICATE-----\n"
 _REMEDY = "use the full chain that the CA has issued, such as fullchain.pem"
 
@@ -39,6 +39,7 @@ class RenewalCheck:
         self._trust_stores = (None, authorities) if authorities else (None,)
         # Verifying takes 30 ms, and many certificates have the same issuers.
         self._path_errors: dict[tuple[bytes, bytes], TlsError | None] = {}
+        self._has_paths: dict[Hashable, bool] = {}
 
     def is_valid(self, material: CertifiedKey) -> bool:
         """Return whether a certificate is within its dates."""
@@ -51,22 +52,56 @@ class RenewalCheck:
         return self.chain_error(old, new)
 
     def chain_error(self, old: CertifiedKey, new: CertifiedKey) -> TlsError | None:
-        """Return why `new` has no valid path although it has the issuer of `old`, or None."""
+        """Return why `new` has no valid path although it is from the CA of `old`, or None."""
         key = old.certificate.partition(_LEAF_END)[2], new.certificate.partition(_LEAF_END)[2]
-        if key[0] in key[1]:
-            return None
-
         old_leaf, *old_issuers = (member.certificate for member in parse_chain(old.certificate))
         new_leaf, *new_issuers = (member.certificate for member in parse_chain(new.certificate))
-        for issuer in old_issuers:
-            # Clients have their own copy of a root, so a chain needs none.
-            is_needed = self._is_current(issuer) and not _has_signed(issuer, issuer)
-            if is_needed and _has_signed(issuer, old_leaf) and _has_signed(issuer, new_leaf):
-                if key not in self._path_errors:
-                    missing = self._missing(issuer, new_issuers)
-                    self._path_errors[key] = self._lost_path(old, new, missing)
-                return self._path_errors[key]
+        # Clients have their own copy of a root, so a chain needs none.
+        needed = (one for one in old_issuers if self._is_current(one) and not _has_signed(one, one))
+        issuer = next((one for one in needed if _has_signed(one, old_leaf)), None)
+        if issuer is None:
+            return None
+
+        if _has_signed(issuer, new_leaf):
+            if key[0] not in key[1] and key not in self._path_errors:
+                missing = self._missing(issuer, new_issuers)
+                self._path_errors[key] = self._lost_path(old, new, missing)
+            return self._path_errors.get(key)
+
+        # CAs take turns with several intermediates, so a renewal may need another chain.
+        is_stale = bool(new_issuers) and set(new_issuers) <= set(old_issuers)
+        is_signed = any(_has_signed(one, new_leaf) for one in (new_leaf, *new_issuers))
+        with suppress(*MALFORMED):
+            is_sibling = is_stale or _organizations(old_leaf) & _organizations(new_leaf)
+            if is_sibling and not is_signed and not self._has_path(new):
+                name = new_leaf.issuer.rfc4514_string()
+                return TlsError(f"lacks the intermediate certificate {name!r}", _REMEDY)
         return None
+
+    def loses_trust(self, old: CertifiedKey, new: CertifiedKey) -> bool:
+        """Return whether only `old` leads to a known CA. Clients may still know that of `new`."""
+        is_alike = self._path_key(old) == self._path_key(new)
+        return not is_alike and self._has_path(old) and not self._has_path(new)
+
+    def _path_key(self, material: CertifiedKey) -> Hashable:
+        """Return a value that is equal for certificates with the same paths."""
+        pem, end, issuers = material.certificate.partition(_LEAF_END)
+        leaf = parse_chain(pem + end)[0].certificate
+        with suppress(x509.ExtensionNotFound, *MALFORMED):
+            signer = leaf.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value
+            return leaf.issuer, signer, issuers, self.is_valid(material)
+        return material.certificate
+
+    def _has_path(self, material: CertifiedKey) -> bool:
+        """Return whether a certificate leads to a CA in one of the known trust stores."""
+        key = self._path_key(material)
+        if key not in self._has_paths:
+            self._has_paths[key] = False
+            for authorities in self._trust_stores:
+                with suppress(TlsError, ssl.SSLError):
+                    error = verification_error(material, authorities, None)
+                    self._has_paths[key] |= error is None or error.verify_code not in _NO_PATH
+        return self._has_paths[key]
 
     def _is_current(self, certificate: x509.Certificate) -> bool:
         start, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
@@ -114,6 +149,10 @@ def _has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool
     except (InvalidSignature, *MALFORMED):
         return False
     return True
+
+
+def _organizations(leaf: x509.Certificate) -> set[x509.NameAttribute[str | bytes]]:
+    return set(leaf.issuer.get_attributes_for_oid(x509.NameOID.ORGANIZATION_NAME))
 
 
 def _have_same_key(one: x509.Certificate, other: x509.Certificate) -> bool:

@@ -19,8 +19,11 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 
-def _name(text: str) -> x509.Name:
-    return x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, text)])
+def _name(text: str, organization: str = "") -> x509.Name:
+    owner = (
+        [x509.NameAttribute(x509.NameOID.ORGANIZATION_NAME, organization)] if organization else []
+    )
+    return x509.Name([*owner, x509.NameAttribute(x509.NameOID.COMMON_NAME, text)])
 
 
 @dataclass(frozen=True)
@@ -52,12 +55,16 @@ class Authority:
     """A certificate authority; clients trust its `file`."""
 
     def __init__(
-        self, folder: Path, name: str = "gslb test authority", issuer: Authority | None = None
+        self,
+        folder: Path,
+        name: str = "gslb test authority",
+        issuer: Authority | None = None,
+        organization: str = "",
     ) -> None:
         """With an `issuer`, it is an intermediate authority."""
         folder.mkdir(parents=True, exist_ok=True)
         self._folder = folder
-        self._name = _name(name)
+        self._name = _name(name, organization)
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._made = 0
         signer = issuer or self

@@ -23,7 +23,7 @@ class Node:
         self.folder = folder
         self.root = Authority(folder / "root", "root")
         self.upper = Authority(folder / "upper", "upper", self.root)
-        self.issuer = Authority(folder / "issuer", "issuer", self.upper)
+        self.issuer = Authority(folder / "issuer", "issuer", self.upper, "Trust")
         self.chain = pem(self.issuer, self.upper)
         self.pair = KeyPair(str(folder / "site.pem"), str(folder / "site.key"))
         self.first = self.install(self.chain, days=30)
@@ -82,7 +82,7 @@ def wait(monkeypatch):
 
 
 BROKEN = {
-    "no intermediate": (lambda n: b"", "lacks the intermediate certificate 'CN=issuer'"),
+    "no intermediate": (lambda n: b"", "lacks the intermediate certificate 'CN=issuer,O=Trust'"),
     "another intermediate": (lambda n: pem(n.upper), "lacks the intermediate"),
     "a namesake": (lambda n: pem(Authority(n.folder, "issuer", n.upper), n.upper), "lacks the"),
     "expired": (lambda n: n.upper.cross_sign(n.issuer, -3) + pem(n.upper), "is valid only from"),
@@ -115,8 +115,45 @@ def test_a_chain_that_no_longer_reaches_a_known_root_is_refused(node, upper):
     assert node.serves(node.first)
 
 
-def from_new_ca(node, name):
-    return node.install(b"", Authority(node.folder / "new", name))
+@pytest.mark.parametrize(
+    ("organization", "issuers"),
+    [("Trust", lambda n: n.chain), ("Trust", lambda n: b""), ("", lambda n: n.chain)],
+    ids=["stale chain", "no chain", "stale chain of another organization"],
+)
+def test_a_renewal_from_a_sibling_issuer_needs_that_issuer(any_node, organization, issuers):
+    node = any_node
+    sibling = Authority(node.folder / "sibling", "sibling", node.upper, organization)
+    node.install(issuers(node), sibling)
+    assert "lacks the intermediate certificate 'CN=sibling" in node.check()
+    assert node.serves(node.first)
+
+    leaf = node.install(pem(sibling, node.upper), sibling)
+    assert node.check() == ""
+    assert node.serves(leaf)
+
+
+def test_a_known_root_of_the_same_organization_needs_no_chain(node):
+    root = Authority(node.folder / "new", "new root", organization="Trust")
+    node.root.file.write_bytes(pem(node.root, root))
+    leaf = node.install(b"", root)
+    assert node.check() == ""
+    assert node.serves(leaf)
+
+
+@pytest.mark.parametrize("knows_root", [True, False])
+@pytest.mark.parametrize(("name", "organization"), [("other", "Other"), ("issuer", "")])
+def test_a_move_to_an_unknown_ca_is_used_and_reported_if_the_old_one_was_known(
+    wait, new_node, tmp_path, knows_root, name, organization
+):
+    node = Node(new_node, tmp_path, knows_root=knows_root)
+    other = Authority(tmp_path / "new", name, organization=organization)
+    leaf = node.install(b"", other)
+    for _ in range(2):
+        assert ("has no path to a known CA" in node.check()) == knows_root
+        assert node.serves(leaf)
+
+    node.root.file.write_bytes(pem(other))
+    assert node.check() == ""
 
 
 VALID = {
@@ -127,8 +164,6 @@ VALID = {
         pem(n.issuer) + Authority(n.folder, "old root").cross_sign(n.upper, -3) + pem(n.upper)
     ),
     "a shorter path": lambda n: n.install(n.root.cross_sign(n.issuer)),
-    "another CA": lambda n: from_new_ca(n, "other"),
-    "another CA of the same name": lambda n: from_new_ca(n, "issuer"),
 }
 
 
@@ -144,7 +179,7 @@ def test_a_chain_may_drop_its_root_or_a_cross_sign_of_it(node):
     for authority, extra in ((unknown, pem(unknown)), (node.root, unknown.cross_sign(node.root))):
         for issuers in (extra, b""):
             leaf = node.install(issuers, authority)
-            assert node.check() == ""
+            assert bool(node.check()) == (authority is unknown)
             assert node.serves(leaf)
 
 
