@@ -25,7 +25,11 @@ KEYS = frozenset(f"{kind}PRIVATE KEY" for kind in ("", "ENCRYPTED ", "RSA ", "EC
 # `#`, its first line is a comment. Spaces and byte order marks are no text.
 _BEGIN = re.compile(rb"[^!-~]*+-----BEGIN ([A-Z0-9 #]{1,64})-----")
 _COMMENT = re.compile(rb"[^!-~]*+[^\r\n]++")
-_ENCRYPTION = re.compile(rb"\s*+Proc-Type: *4,ENCRYPTED\s++DEK-Info: *([\w-]++,[0-9A-Fa-f]++)")
+_ENCRYPTION = re.compile(
+    rb"\s*+Proc-Type:\s*+4,ENCRYPTED\s++DEK-Info:\s*+([\w-]++,[0-9A-Fa-f]++)(?:\s++[\w-]++:.*+)*+"
+)
+# OpenSSL ignores these at the end of a line, where a web page or a mail may leave a no-break space.
+_NOT_ASCII = bytes(range(0x80, 0x100))
 _LINE_CHARACTERS = 64
 
 _COMMENTED_OUT = re.compile(rb"\A[^!-~]*+#|#[# ]{0,8}-----BEGIN")
@@ -133,6 +137,7 @@ def _split(data: bytes) -> Iterator[Block]:
 
 
 def _decode(label: str, body: bytes, line: int) -> Block:
+    body = body.translate(None, _NOT_ASCII)
     header = _ENCRYPTION.match(body)
     text = b"".join(body[header.end() if header else 0 :].split())
     try:

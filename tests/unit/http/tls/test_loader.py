@@ -31,6 +31,8 @@ UNTIDY = {
     "one line": lambda pem: pem.replace(b"\n", b" "),
     "indented": lambda pem: b"  " + pem.replace(b"\n", b" \n\n\t"),
     "a BOM for each block": lambda pem: pem.replace(b"-----BEGIN", BOM + b"-----BEGIN"),
+    "no-break spaces": lambda pem: pem.replace(b"\n", "\xa0\n".encode()),
+    "other blanks": lambda pem: pem.replace(b"\n", "\u3000\x85\u2028\n".encode()),
     "UTF-16": lambda pem: pem.decode().encode("utf-16"),
     "UTF-8 comment": lambda pem: "# Főtanúsítvány\n".encode() + pem,
     "Latin-1 comment": lambda pem: "subject=Société\n".encode("latin-1") + pem + b"\xff",

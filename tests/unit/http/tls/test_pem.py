@@ -20,3 +20,5 @@ def test_a_comment_after_a_cut_off_block_stays_a_comment():
 def test_an_encrypted_key_keeps_its_headers():
     key = Block("EC PRIVATE KEY", bytes(64), b"AES-128-CBC,00FF")
     assert find_blocks(key.pem.replace(b"\n", b"\r\n  "), KEYS, "key") == [key]
+    assert find_blocks(key.pem.replace(b"\n", "\xa0\n".encode()), KEYS, "key") == [key]
+    assert find_blocks(key.pem.replace(b"FF\n", b"FF\nComment: a b\n"), KEYS, "key") == [key]
