@@ -39,7 +39,7 @@ from gslb.runtime.context import (
     Sockets,
 )
 from gslb.runtime.dns_sockets import open_udp_pairs
-from gslb.runtime.handover import Inherited, unpack
+from gslb.runtime.handover import Inherited, ask_for_tls_files, unpack
 from gslb.runtime.host_limits import affordable_workers
 from gslb.runtime.shared_memory import (
     DNS,
@@ -118,6 +118,7 @@ def _run(options: NodeOptions, inherited: Inherited) -> int:
     preload(context.role, context.settings(context.config))
     if inherited.dry_run:
         _compile(context)
+        ask_for_tls_files()
         return 0  # everything before the first fork has succeeded
     inherited.drop()
     header = context.scoreboard.rows[0].header

@@ -25,6 +25,8 @@ from gslb.runtime.shared_memory import RateLimitMemory
 
 VARIABLE = "GSLB_HANDOVER"
 TLS_FILES = "tls_files"  # in `NodeContext.published`: the certificates and CAs that are in use
+# What a dry run writes to its standard error to get them. Other versions of gslb look for this, too.
+TLS_FILES_REQUEST = b"this version takes over tls_files\n"
 
 Key = tuple[int, str]  # the type of a socket, and the address to which it is bound
 
@@ -106,6 +108,14 @@ class Inherited:
         if self.lock is not None:
             os.close(self.lock[1])
             self.lock = None
+
+
+def ask_for_tls_files() -> None:
+    """Tell the predecessor, from a dry run, that this program knows the descriptor with the keys.
+
+    Version 0.3.0 doesn't, and would leave it open for the commands of health checks and hooks.
+    """
+    os.write(2, TLS_FILES_REQUEST)
 
 
 def descriptors(context: NodeContext) -> list[int]:

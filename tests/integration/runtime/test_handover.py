@@ -12,12 +12,14 @@ import pytest
 
 from gslb.errors import NodeError
 from gslb.model.units import host_port
+from gslb.node.supervisor import restart
 from gslb.node.supervisor.old_workers import OldWorkers
 from gslb.runtime import old_worker_table
 from gslb.runtime.context import Sockets
-from gslb.runtime.handover import VARIABLE, descriptors, pack, unpack
+from gslb.runtime.handover import TLS_FILES, VARIABLE, descriptors, pack, unpack
 from gslb.runtime.local_addresses import local_addresses
 from gslb.runtime.old_worker_table import BEATS, CONNECTIONS, ENDS_MS, OldWorker, OldWorkerTable
+from gslb.runtime.sealed_memory import SealedMemory
 from gslb.runtime.shared_memory import RateLimitMemory, Scoreboard
 from gslb.runtime.sockets import open_group, open_socket, open_unix
 from gslb.store.directory import StateDirectory
@@ -94,6 +96,29 @@ def test_what_nobody_takes_is_closed(context):
     assert len(waiting) == 4
     assert all(sock.fileno() == -1 for sock in waiting)
     assert inherited.lock is None
+
+
+@pytest.mark.parametrize(
+    ("program", "gets_keys"),
+    [("pass", False), ("from gslb.runtime.handover import ask_for_tls_files as ask; ask()", True)],
+    ids=["an older version", "this version"],
+)
+def test_only_a_successor_that_knows_the_keys_inherits_them(
+    context, monkeypatch, program, gets_keys
+):
+    keys = context.published[TLS_FILES] = SealedMemory.of([b"key"])
+    context.environment = {}
+    inherited = []
+    monkeypatch.setattr(restart, "_command", lambda: [sys.executable, "-c", program])
+    monkeypatch.setattr(
+        os, "execve", lambda *_: inherited.append(os.get_inheritable(keys.descriptor))
+    )
+
+    in_place = restart.InPlaceRestart(context)
+    in_place.start(0.0)
+    until(lambda: in_place.ready(0.0), 30, "the dry run")
+    in_place.execute([])
+    assert inherited == [gets_keys]
 
 
 def test_handover_from_an_unexpected_pid_is_ignored(context):
