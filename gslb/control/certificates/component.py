@@ -7,7 +7,8 @@ previous one (http/tls/renewal.py), or it lacks a name that clients use. The pre
 in use until it expires, and the log, an alert and `/status` show the error. The next control process
 inherits it, also across a restart in place.
 
-A listener's `client_ca` grants access, so its readable CAs count even beside a damaged one.
+A listener's `client_ca` grants access, so once it has a certificate block in any state, only its
+readable CAs count, even if there are none.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from gslb.control.plans.component import Plans
 from gslb.errors import TlsError
 from gslb.health.probing.runner import name_of as target_name
 from gslb.http.tls.material import CertificateInfo, CertifiedKey, TlsSecrets
-from gslb.http.tls.pem import OnlyComments
+from gslb.http.tls.pem import NoUsableBlock
 from gslb.model import KeyPair, Plan
 from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
@@ -288,7 +289,7 @@ class CertificateWatcher(Component):
         applies_removals = path in self._client_ca_paths and last_stamp == self._file_stamps[path]
         try:
             new = read_authorities(path)
-        except OnlyComments as error:
+        except NoUsableBlock as error:
             if applies_removals:
                 return b"", error
             raise

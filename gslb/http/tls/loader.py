@@ -20,7 +20,7 @@ from gslb.errors import TlsError
 from gslb.http.tls.certificates import ParsedPair, parse_pair
 from gslb.http.tls.contexts import check_key_pair, load_authorities
 from gslb.http.tls.material import CertificateSource, CertifiedKey
-from gslb.http.tls.pem import CERTIFICATES, find_blocks
+from gslb.http.tls.pem import CERTIFICATES, NoUsableBlock, find_blocks
 
 FILE_BYTES_MAX = 4 << 20
 USUAL_BYTES = 16_384
@@ -122,7 +122,7 @@ def _read_authorities_once(path: str, stamp: Hashable) -> Authorities:
         except TlsError:
             defect = defect or _in_file(path, block.error("ca"))
     if defect is not None and not usable:
-        raise defect
+        raise NoUsableBlock(str(defect), defect.remedy, defect.part)
     return Authorities(b"".join(usable), defect)
 
 

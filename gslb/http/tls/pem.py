@@ -32,7 +32,8 @@ _ENCRYPTION = re.compile(
 _NOT_ASCII = bytes(range(0x80, 0x100))
 _LINE_CHARACTERS = 64
 
-_COMMENTED_OUT = re.compile(rb"\A[^!-~]*+#|#[# ]{0,8}-----BEGIN")
+# In Base64, a certificate begins with MI.
+_COMMENTED_OUT = re.compile(rb"-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----[^A-Za-z]*+MI")
 _PKCS12 = re.compile(rb"\x30(?:\x80|\x82..|\x83...)\x02\x01\x03", re.DOTALL)
 _PKCS7 = re.compile(rb"\x30.{1,4}\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x02", re.DOTALL)
 _DER = re.compile(rb"\x30(?:[\x81-\x83]|.\x02\x01)", re.DOTALL)
@@ -48,8 +49,8 @@ _MISTAKES = {
 }
 
 
-class OnlyComments(TlsError):
-    """Somebody has removed all blocks from a file, or has commented them out."""
+class NoUsableBlock(TlsError):
+    """A file has certificate blocks, but each is damaged, cut off or commented out."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,6 +152,8 @@ def _wrong_content(data: bytes, blocks: list[Block], part: str) -> TlsError:
     wanted, command = ("private key", "pkey") if part == "key" else ("certificate", "x509")
     remedy = f"write it in PEM, with -----BEGIN {wanted.upper()}----- at the start of a line"
     message = f"contains no {wanted}"
+    if part != "key" and _COMMENTED_OUT.search(data.replace(b"\0", b"")):
+        return NoUsableBlock(f"{message}, only comments", remedy, part)
     mistakes = (_MISTAKES[end] for one in blocks for end in _MISTAKES if one.label.endswith(end))
     if mistake := next(mistakes, None):
         message += f", only {mistake[0]}"
@@ -165,6 +168,4 @@ def _wrong_content(data: bytes, blocks: list[Block], part: str) -> TlsError:
     elif _DER.match(data):
         message = "is in the binary format DER"
         remedy = f"convert it to PEM with `openssl {command} -inform der`"
-    elif _COMMENTED_OUT.search(data):
-        return OnlyComments(f"{message}, only comments", remedy, part)
     return TlsError(message, remedy, part)

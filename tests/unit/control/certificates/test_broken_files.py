@@ -208,8 +208,17 @@ def test_a_refusal_is_logged_once(wait, node, caplog):
     assert caplog.text.count("lacks the intermediate") == 1
 
 
-@pytest.mark.parametrize("content", [b"", b"<html>404</html>", b"-----BEGIN CERTIFICATE-----\nMII"])
-def test_a_ca_file_without_a_usable_certificate_changes_nothing(node, content):
+@pytest.mark.parametrize(
+    "content",
+    [
+        b"",
+        b"<html>404</html>",
+        b"\x30\x82\x01\x00",
+        b"# Our CAs\n",
+        b"# Paste from -----BEGIN CERTIFICATE----- to -----END CERTIFICATE-----\n",
+    ],
+)
+def test_a_ca_file_without_a_certificate_block_changes_nothing(node, content):
     before = node.watcher.keys
     for path in (node.clients, node.root.file):
         path.write_bytes(content)
@@ -230,11 +239,25 @@ def test_only_a_client_ca_loses_an_authority_beside_a_damaged_one(node):
     assert node.trusted(node.root.file) == root
 
 
-def test_the_last_client_ca_can_be_commented_out(node):
-    node.clients.write_bytes(b"#" + node.chain.replace(b"\n", b"\n#"))
+UNUSABLE = {
+    "#": (lambda ca: b"#" + ca.replace(b"\n", b"\n#"), "only comments"),
+    "//": (lambda ca: b"// " + ca.replace(b"\n", b"\n// "), "only comments"),
+    "UTF-16": (lambda ca: f"# {ca.decode()}".encode("utf-16"), "only comments"),
+    "damaged": (lambda ca: ca[:100] + b"!" + ca[101:], "is damaged"),
+    "cut off": (lambda ca: ca[:200], "is cut off"),
+}
+
+
+@pytest.mark.parametrize(("spoil", "cause"), UNUSABLE.values(), ids=UNUSABLE)
+def test_a_client_ca_whose_only_block_is_unusable_trusts_nobody(node, spoil, cause):
+    root = pem(node.root)
+    for path in (node.clients, node.root.file):
+        path.write_bytes(spoil(pem(node.upper)))
     node.check()
-    assert "only comments" in node.check()
+    assert node.trusted(node.clients) == node.chain  # the file may still be being written
+    assert cause in node.check()
     assert node.trusted(node.clients) == b""
+    assert node.trusted(node.root.file) == root
 
 
 def test_outbound_connections_keep_their_working_files(new_node, tmp_path):
