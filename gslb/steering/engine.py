@@ -94,7 +94,7 @@ def views(service: Service, network: ClientNetwork) -> tuple[Hashable, ...]:
     chain = service.chain
     leading_views = list(fence_views(service, network))
 
-    if _has_internal(service):
+    if has_internal(service):
         internal_regions = tuple(
             region.name
             for region in service.regions
@@ -113,7 +113,14 @@ def views(service: Service, network: ClientNetwork) -> tuple[Hashable, ...]:
     )
 
 
-def _has_internal(service: Service) -> bool:
+def public_views(service: Service, views: tuple[Hashable, ...]) -> tuple[Hashable, ...]:
+    """Return `views` for a client that gets none of the internal addresses which `service` has."""
+    position = len(fence_views(service, ClientNetwork()))
+    return *views[:position], (), *views[position + 1 :]
+
+
+def has_internal(service: Service) -> bool:
+    """Return whether a region of the service has addresses for internal clients."""
     return any(region.internal is not None for region in service.regions)
 
 
@@ -325,7 +332,7 @@ def _reachable_candidates(
 
     # Clients in a region's internal networks get its internal addresses.
     internal_regions: Collection[str] = ()
-    if _has_internal(service):
+    if has_internal(service):
         internal_regions = dict.fromkeys(cast("tuple[str, ...]", views[0]))  # an ordered set
         views = views[1:]
         notes.extend(

@@ -46,7 +46,14 @@ from gslb.edge.dns.steered_signatures import dnssec_bytes_max, with_signatures
 from gslb.edge.dns.wire import CNAME, SERVFAIL, RRset, pack_address
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.model import Client, Decision, Region, World
-from gslb.steering.engine import ADDRESSES_MAX, decide, rotations, shared_addresses
+from gslb.steering.engine import (
+    ADDRESSES_MAX,
+    decide,
+    has_internal,
+    public_views,
+    rotations,
+    shared_addresses,
+)
 from gslb.steering.geo.locate import Locator
 from gslb.steering.geo.prefixes import ClassTable
 from gslb.steering.hashing import UNIT_BITS, client_unit
@@ -74,6 +81,8 @@ _BLOCK_BITS = 16
 # This is added to the class of a source address that would be ignored as a client subnet. It is
 # above all class ids, and keeps that resolver's answer from being found under the subnet's key.
 _PRIVATE_SOURCE = 1 << 40
+# The same for a resolver that stands in for a client subnet, which gets no internal addresses.
+_STAND_IN = 1 << 41
 # The name `*.` in wire form. In the cache, it stands for every name below a wildcard.
 _WILDCARD_NAME = b"\1*\0"
 # What precedes the data of a record: a pointer to its owner, its type, class, TTL and length.
@@ -202,6 +211,7 @@ class SteeredName:
         "by_decision",
         "family",
         "first_turn",
+        "has_internal",
         "hashed",
         "keys",
         "longest",
@@ -219,6 +229,7 @@ class SteeredName:
         self.response = response
         self.name = name
         self.first_turn = 0
+        self.has_internal = has_internal(self.service)
         self.longest = self._longest_answer_bytes()
 
         self.keys: dict[str, Hashable] = sibling.keys if sibling else {}
@@ -447,10 +458,13 @@ class SteeredAnswers:
         source_length: int,
         resolver: str | None,
         now: float,
+        *,
+        is_stand_in: bool = False,
     ) -> tuple[CachedAnswer, Hashable, int]:
         """Return a client's cached answer, or run the steering engine and cache its decision.
 
         `resolver` is the source of a query with a client subnet, or None if `address` is the source.
+        With `is_stand_in`, that source takes the place of an ignored subnet.
 
         Returns:
             The answer, its cache key, and its scope: the length of the prefix around the client for
@@ -461,7 +475,10 @@ class SteeredAnswers:
         """
         service = steered.service
         class_id, views, scope = self.locator.find(service.name, address, family, source_length)
-        if resolver is None and self.locator.ignored_scope(service.name, address, family):
+        if is_stand_in:
+            class_id += _STAND_IN
+            views = public_views(service, views)
+        elif resolver is None and self.locator.ignored_scope(service.name, address, family):
             class_id += _PRIVATE_SOURCE
 
         # If the answers for this class depend on a hash, each hash unit has its own entry.
@@ -472,7 +489,13 @@ class SteeredAnswers:
 
         if rotation is None:
             if resolver and (private := self.locator.ignored_scope(service.name, address, family)):
-                answer = self.by_source(steered, resolver, now)
+                if steered.has_internal:
+                    ip = ip_address(resolver)
+                    answer, _, _ = self._get_or_decide(
+                        steered, int(ip), ip.version, ip.max_prefixlen, None, now, is_stand_in=True
+                    )
+                else:
+                    answer = self.by_source(steered, resolver, now)
                 # With the scope 0, the service gives all clients and resolvers the same answer.
                 return answer, None, private if scope or answer.hashed else 0
 

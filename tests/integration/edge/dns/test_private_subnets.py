@@ -154,7 +154,19 @@ def test_an_internal_network_gets_the_private_addresses(edge):
     edge.serve(Nearest(), regions=(replace(US, internal=internal), EU, AP))
     assert edge.ask("10.1.2.0/24", SINGAPORE) == ("10.9.9.9", 8)
     assert edge.ask("192.168.1.0/24", SINGAPORE) == ("ap", 16)
-    assert edge.ask("192.168.1.0/24", "10.0.0.53") == ("10.9.9.9", 16)
+
+
+@pytest.mark.rule(11)
+@pytest.mark.parametrize("policy", [Failover(), Weighted()])
+def test_the_guests_of_an_internal_resolver_get_public_addresses_inside_its_fence(edge, policy):
+    internal = InternalAddresses(("10.0.0.0/8",), ("10.9.9.9",))
+    office = {"10.0.0.0/16": Location(1.3, 103.8, "SG", "AS")}
+    edge.serve(FENCE, policy, regions=(US, EU, replace(AP, internal=internal)), corrections=office)
+    for _ in range(2):
+        assert edge.ask("192.168.1.0/24", "10.0.0.53") == ("ap", 16)
+        assert edge.ask("fd00::/56", "10.0.0.53") == ("ap", 7)
+        assert edge.ask(None, "10.0.0.53")[0] == "10.9.9.9"
+        assert edge.ask("10.0.2.0/24", "10.0.0.53")[0] == "10.9.9.9"
 
 
 def test_weights_divide_the_resolvers(edge):
