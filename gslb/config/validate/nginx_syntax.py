@@ -27,7 +27,10 @@ _NAMED = (
     r"|^\$[a-z]+(?:_[a-z]+)+$"  # one that `map` or `set` has defined
 )
 _find_named = re.compile(_NAMED).search
-_find_named_or_group = re.compile(_NAMED + r"|\$\{?(?P<group>[1-9])(?!\d)\}?").search
+_find_variables = re.compile(_NAMED + r"|\$\{?(?P<group>[1-9])(?!\d)\}?").finditer
+# In a path, these are text, as in FHIR's `/Patient/$status`.
+_WORDS = frozenset({"host", "hostname", "request", "scheme", "status"})
+_ends_in_path = re.compile(r"(?:[^/?]*+//[^/?]*+)?+(?:/|\{path\})[^?]*+").fullmatch
 
 _OURS = {
     "remote_addr": "{client}",
@@ -40,6 +43,10 @@ _OURS = {
     **dict.fromkeys(("args", "query_string"), "{query}"),
 }
 _LITERAL = "; a literal $ is %24"
+_WITHOUT_GROUPS = (
+    "write {path} or {query} in `to`, or let `prefix` replace the beginning of the path, as in "
+    "`match: {path: /old/*}, redirect: {prefix: /new}`"
+)
 
 _is_off = re.compile(r"off|none|no|false|disabled", re.IGNORECASE).fullmatch
 _is_other_target = re.compile(
@@ -77,52 +84,56 @@ def check_nginx_syntax(main: Source[ClusterFile], regions: Sequence[Source[Regio
 def _check_proxy(
     document: Document, path: KeyPath, proxy: BalancerSection | FrontDoorSection
 ) -> None:
-    _check_edits(document, (*path, "response_headers"), proxy.response_headers, has_groups=False)
+    _check_edits(document, (*path, "response_headers"), proxy.response_headers, groups=0)
     _check_log(document, (*path, "access_log"), proxy.access_log)
 
 
 def _check_route(document: Document, path: KeyPath, route: RouteSection) -> None:
+    # `$5` may be a price, unless there is a group to which it could refer.
+    paths = route.match.path_patterns
+    groups = max(compile_pattern(one.text).groups if isinstance(one, Regex) else 0 for one in paths)
+    in_url = max(groups, any(isinstance(one, str) and "*" in one for one in paths))
     if route.redirect is not None:
         for key in ("to", "prefix"):
             text = getattr(route.redirect, key)
-            _check_text(document, (*path, "redirect", key), text, _in_redirect, has_groups=True)
+            _check_text(document, (*path, "redirect", key), text, _in_redirect, groups=in_url)
     if route.rewrite is not None:
+        in_url = max(in_url, compile_pattern(route.rewrite.regex or "/").groups)
         for key in ("prefix", "path", "substitute"):
             text = getattr(route.rewrite, key)
-            _check_text(document, (*path, "rewrite", key), text, _in_rewrite, has_groups=True)
+            _check_text(document, (*path, "rewrite", key), text, _in_rewrite, groups=in_url)
 
-    # In a header, `$1` may be a price, unless the route has a group to which it could refer.
-    has_groups = any(
-        isinstance(one, Regex) and compile_pattern(one.text).groups for one in route.match.paths
-    )
     for key in ("request_headers", "response_headers"):
-        _check_edits(document, (*path, key), getattr(route, key), has_groups=has_groups)
+        _check_edits(document, (*path, key), getattr(route, key), groups=groups)
     if route.respond is not None:
         fields = route.respond.headers
-        _check_fields(document, (*path, "respond", "headers"), fields, has_groups=has_groups)
+        _check_fields(document, (*path, "respond", "headers"), fields, groups=groups)
 
 
 def _check_edits(
-    document: Document, path: KeyPath, edits: HeadersSection | None, *, has_groups: bool
+    document: Document, path: KeyPath, edits: HeadersSection | None, *, groups: int
 ) -> None:
     if edits is not None:
-        _check_fields(document, (*path, "set"), edits.set, has_groups=has_groups)
-        _check_fields(document, (*path, "add"), edits.add, has_groups=has_groups)
+        _check_fields(document, (*path, "set"), edits.set, groups=groups)
+        _check_fields(document, (*path, "add"), edits.add, groups=groups)
 
 
 def _check_fields(
-    document: Document, path: KeyPath, fields: Mapping[str, str], *, has_groups: bool
+    document: Document, path: KeyPath, fields: Mapping[str, str], *, groups: int
 ) -> None:
     for name, text in fields.items():
-        _check_text(document, (*path, name), text, _in_header, has_groups=has_groups)
+        _check_text(document, (*path, name), text, _in_header, groups=groups)
 
 
 def _check_text(
-    document: Document, path: KeyPath, text: str | None, remedy: _Remedy, *, has_groups: bool
+    document: Document, path: KeyPath, text: str | None, remedy: _Remedy, *, groups: int
 ) -> None:
-    find = _find_named_or_group if has_groups else _find_named
-    if found := find(text or ""):
-        document.tolerate(path, f"{found[0]} is a variable in nginx, but not here", remedy(found))
+    for found in _find_variables(text or ""):
+        is_word = found["name"] in _WORDS and _ends_in_path(found.string, 0, found.start())
+        if not is_word and int(found["group"] or 0) <= groups:
+            message = f"{found[0]} is a variable in nginx, but not here"
+            document.tolerate(path, message, remedy(found))
+            return
 
 
 def _our_variable(found: re.Match[str]) -> str:
@@ -148,10 +159,7 @@ def _in_redirect(found: re.Match[str]) -> str:
         return "write {path}?{query}" + _LITERAL
     if ours in {"{path}", "{query}"}:
         return f"write {ours} in `to`{_LITERAL}"
-    return (
-        "write {path} or {query} in `to`, or let `prefix` replace the beginning of the path, as in "
-        "`match: {path: /old/*}, redirect: {prefix: /new}`" + _LITERAL
-    )
+    return _WITHOUT_GROUPS + _LITERAL
 
 
 def _in_rewrite(found: re.Match[str]) -> str:
@@ -170,7 +178,7 @@ def _check_log(document: Document, path: KeyPath, log: RequestLogRule | None) ->
         remedy = "write json, or a template with fields in braces: see docs/reference/logs.md"
         document.tolerate((*path, "format"), "each line would be just this text", remedy)
     else:
-        _check_text(document, (*path, "format"), log.format, _in_log, has_groups=False)
+        _check_text(document, (*path, "format"), log.format, _in_log, groups=0)
 
     written = str(document.at(*path, "file"))  # the model has the absolute path
     if _is_off(written):
