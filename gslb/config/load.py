@@ -28,6 +28,7 @@ from gslb.config.validate.child_zones import check_ds_records
 from gslb.config.validate.client_certificates import check_client_certificates
 from gslb.config.validate.config import check_all
 from gslb.config.validate.empty_keys import check_empty_keys
+from gslb.config.validate.error_pages import check_error_pages
 from gslb.config.validate.hosts import check_hosts
 from gslb.config.validate.keys import check_keys
 from gslb.config.validate.nginx_syntax import check_nginx_syntax
@@ -140,6 +141,7 @@ def load(
     regions = [_validate_document(document, RegionFile, folder) for document in read_files.values()]
     config = check_all(main, regions, texts, zones, geo_files=geo_files)
     check_nginx_syntax(main, regions)
+    check_error_pages(regions)
     if main.model is not None:
         check_secrets(main.document, main.model)
     documents = [main.document, *(source.document for source in regions)]

@@ -47,6 +47,7 @@ _WITHOUT_GROUPS = (
     "write {path} or {query} in `to`, or let `prefix` replace the beginning of the path, as in "
     "`match: {path: /old/*}, redirect: {prefix: /new}`"
 )
+_find_reference = re.compile(r"\\[1-9]").search
 
 _is_off = re.compile(r"off|none|no|false|disabled", re.IGNORECASE).fullmatch
 _is_other_target = re.compile(
@@ -89,6 +90,10 @@ def _check_proxy(
 
 
 def _check_route(document: Document, path: KeyPath, route: RouteSection) -> None:
+    if "_" in route.match.hosts:
+        message = "_ is nginx's name for the default server, but matches no request here"
+        document.tolerate((*path, "match", "host"), message, "leave `host` out to match all hosts")
+
     # `$5` may be a price, unless there is a group to which it could refer.
     paths = route.match.path_patterns
     groups = max(compile_pattern(one.text).groups if isinstance(one, Regex) else 0 for one in paths)
@@ -97,6 +102,9 @@ def _check_route(document: Document, path: KeyPath, route: RouteSection) -> None
         for key in ("to", "prefix"):
             text = getattr(route.redirect, key)
             _check_text(document, (*path, "redirect", key), text, _in_redirect, groups=in_url)
+        if found := _find_reference(route.redirect.to):
+            message = f"{found[0]} is a group in a rewrite, but text in a redirect"
+            document.tolerate((*path, "redirect", "to"), message, _WITHOUT_GROUPS)
     if route.rewrite is not None:
         in_url = max(in_url, compile_pattern(route.rewrite.regex or "/").groups)
         for key in ("prefix", "path", "substitute"):
@@ -123,6 +131,11 @@ def _check_fields(
 ) -> None:
     for name, text in fields.items():
         _check_text(document, (*path, name), text, _in_header, groups=groups)
+        if "request_headers" not in path and text.endswith((" always", " always;")):
+            message = "always is an option in nginx, but a part of the value here"
+            document.tolerate(
+                (*path, name), message, "remove it: the field is set for every status"
+            )
 
 
 def _check_text(

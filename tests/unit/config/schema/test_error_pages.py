@@ -6,7 +6,7 @@ from gslb.config.files.bundle_texts import packed_for_bundle
 from gslb.config.files.texts import ConfigTexts, Revision
 from gslb.config.load import load
 from gslb.config.schema.error_pages import PAGE_BYTES_MAX
-from tests.support.config.config_files import EAST, FILES, problems, write
+from tests.support.config.config_files import EAST, FILES, problems, tolerated, write
 
 
 def test_a_page_of_the_largest_size_reaches_another_host_in_a_bundle(tmp_path):
@@ -37,3 +37,11 @@ def test_an_unusable_page_is_reported_at_its_line(tmp_path, entry, message):
     [problem] = problems(tmp_path, files)
     assert message in problem.message
     assert problem.line == east.count("\n")
+
+
+@pytest.mark.parametrize(("encoding", "count"), [("cp1252", 1), ("utf-16", 1), ("utf-8-sig", 0)])
+def test_a_page_must_be_in_the_encoding_that_its_header_names(tmp_path, encoding, count):
+    east = EAST + "  error_pages: {503: down.html}\n"
+    errors = tolerated(tmp_path, {"east.yaml": east, "down.html": "Störung".encode(encoding)})
+    found = [(error.line, error.remedy) for error in errors]
+    assert found == count * [(east.count("\n"), "save it as UTF-8")]

@@ -83,6 +83,27 @@ def test_other_dollar_signs_are_text(tmp_path, route):
     assert tolerated(tmp_path, with_route(route)) == []
 
 
+@pytest.mark.parametrize(
+    ("route", "path", "remedy"),
+    [
+        ("redirect: {to: 'https://example.org/\\1'}", "redirect.to", "`prefix`"),
+        ("pool: web, response_headers: {add: {X-A: DENY always}}", "add.X-A", "remove"),
+        ("respond: {headers: {X-A: '\"a\" always;'}}", "headers.X-A", "remove"),
+        ("match: {host: _}, pool: web", "match.host", "leave `host` out"),
+        ("match: {host: [a.test, _]}, pool: web", "match.host", "leave `host` out"),
+    ],
+)
+def test_other_habits_from_nginx(tmp_path, route, path, remedy):
+    [error] = tolerated(tmp_path, with_route(route))
+    assert error.path.endswith(path)
+    assert remedy in error.remedy
+
+
+def test_always_may_be_a_whole_value_or_end_a_request_header(tmp_path):
+    route = with_header("open always") + ", response_headers: {set: {X-A: always}}"
+    assert tolerated(tmp_path, with_route(route)) == []
+
+
 def test_the_headers_of_a_region_and_of_a_front_door(tmp_path):
     headers = "response_headers: {set: {X-A: $hostname}}"
     cluster = changed("gslb.yaml", "{workers: 4,", f"{{workers: 4, frontdoor: {{{headers}}},")
