@@ -141,7 +141,8 @@ def _read_file(file: Path) -> str:
     try:
         return read_text(file, ZONE_BYTES_MAX).removeprefix("\ufeff")
     except ValueError as error:
-        raise GslbError(str(error)) from None
+        remedy = ": save it as UTF-8" if isinstance(error.__cause__, UnicodeDecodeError) else ""
+        raise GslbError(f"{error}{remedy}") from None
 
 
 def _nameservers(

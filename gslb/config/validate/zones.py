@@ -262,9 +262,10 @@ class ZoneCheck:
                     path, f"{host} is a service", "give the name server a name of its own"
                 )
             elif inside(host, self._origin) and not addresses:
-                self._document.add_at(
-                    path, f"{host} has no address", f"write it: {name}: [192.0.2.53]"
-                )
+                remedy = f"write it: {name}: [192.0.2.53]"
+                if "." in name and not inside(name.removesuffix("."), self._origin):
+                    remedy = f"outside the zone, add the last dot: {name}.: []; inside, {remedy}"
+                self._document.add_at(path, f"{host} has no address", remedy)
             elif addresses and not inside(host, self._origin):
                 remedy = f"its addresses belong to another zone: write {name}: []"
                 self._document.add_at(path, f"{host} is outside the zone", remedy)

@@ -83,6 +83,9 @@ class Block:
 
     def error(self, part: str) -> TlsError:
         """Return the error for this block, which can't be used."""
+        if _PKCS7.match(self.der):  # Windows CAs label it as a certificate
+            kind, remedy = _MISTAKES["PKCS7"]
+            return TlsError(f"is {kind} at line {self.line}", remedy, part)
         if self.is_cut_off:
             message = f"is cut off: the block at line {self.line} has no end"
         else:

@@ -70,3 +70,11 @@ def test_a_wildcard_hides_no_missing_dot(tmp_path, target, is_noted):
     found = [note for note in notes(loaded(tmp_path, {"gslb.yaml": text})) if "last dot" in note]
     assert len(found) == is_noted
     assert all("mx.example.net. " in note for note in found)
+
+
+def test_a_name_server_without_an_address_may_lack_its_last_dot(tmp_path):
+    text = changed("gslb.yaml", 'ns2: ["198.51.100.53"]', "ns.example.net: []")
+    with pytest.raises(ConfigError) as refused:
+        loaded(tmp_path, {"gslb.yaml": text})
+    (problem,) = refused.value.problems
+    assert "ns.example.net.: []" in problem.remedy and "[192.0.2.53]" in problem.remedy

@@ -119,6 +119,11 @@ def pkcs12_of(site):
     )
 
 
+def pkcs7_of_windows(site):
+    bundle = pkcs7.serialize_certificates([site.parsed], Encoding.PEM)
+    return bundle.replace(b" PKCS7-", b" CERTIFICATE-")
+
+
 def request_of(site):
     builder = x509.CertificateSigningRequestBuilder().subject_name(site.parsed.subject)
     return builder.sign(site.private, SHA256()).public_bytes(Encoding.PEM)
@@ -132,6 +137,7 @@ def request_of(site):
         (pkcs12_of, "is a PKCS#12 archive"),
         (lambda site: pkcs7.serialize_certificates([site.parsed], Encoding.PEM), "PKCS#7"),
         (lambda site: pkcs7.serialize_certificates([site.parsed], Encoding.DER), "PKCS#7"),
+        (pkcs7_of_windows, "is a PKCS#7 bundle"),
         (request_of, "a certificate signing request"),
         (lambda site: site.key, "only a private key"),
         (lambda site: site.leaf[:300], "is cut off: the block at line 1 has no end"),

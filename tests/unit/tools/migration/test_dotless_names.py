@@ -102,3 +102,9 @@ def test_thousands_of_names_give_a_short_list(tmp_path):
     result = run(tmp_path, "\n".join(f"a{n} CNAME b{n}.example.net" for n in range(2000)))
     assert result.stderr.count("has no last dot") == LISTED_MAX
     assert "2,000" in result.stderr
+
+
+def test_an_export_in_another_encoding_gets_a_remedy(tmp_path):
+    (tmp_path / "export").write_text(HEAD, "utf-16")
+    words = ["zone", "import", str(tmp_path / "export"), "--into", str(tmp_path / "new")]
+    assert "save it as UTF-8" in CliRunner().invoke(cli, words).output
