@@ -42,6 +42,16 @@ class ClusterReflector(Generic[T]):
         """Why the objects may be outdated, or "". Nobody waits for an isolated namespace."""
         return self._shared.problem
 
+    @property
+    def missing_lists(self) -> int:
+        """How many lists in a row have found an optional kind missing."""
+        return self._shared.missing_lists
+
+    @property
+    def absence(self) -> str:
+        """Why the kind counts as missing, or ""."""
+        return self._shared.absence
+
     def isolated_problems(self) -> dict[str, str]:
         """Return why the objects of isolated namespaces may be outdated, by namespace."""
         return {name: each.problem for name, each in self._isolated.items() if each.problem}

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import islice
 from typing import Generic, NamedTuple, TypeVar
 
@@ -77,6 +77,35 @@ class HostSource(KubernetesObject):
         return sum(len(backends) or 1 for _, backends in self.hosts) or 1
 
 
+class Parent(NamedTuple):
+    """What a route refers to in `parentRefs`.
+
+    Attributes:
+        gateway: The name of the Gateway; "" for another kind, such as a ListenerSet.
+        section: The name of a listener, or "" for any.
+        port: The port of the listeners, or 0 for any.
+    """
+
+    namespace: str
+    gateway: str
+    section: str
+    port: int
+    has_accepted: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Route(HostSource):
+    """An HTTPRoute or a GRPCRoute. Its `hosts` are its own names, which listeners may change."""
+
+    kind: str
+    backends: Backends
+    parents: tuple[Parent, ...]
+
+    @property
+    def size(self) -> int:
+        return (len(self.hosts) or 1) * max(len(self.backends), len(self.parents))
+
+
 class PodEndpoint(NamedTuple):
     """One address of a pod. `pod` is the hash of its name, or else of the address."""
 
@@ -113,6 +142,7 @@ class ObjectKind(Generic[T]):
         convert: Reduces an object, or returns None if it is of no interest.
         size_max: The limit for one namespace: see ObjectTable.
         is_optional: Whether a cluster may lack this kind.
+        may_be_forbidden: Whether it also counts as lacking if the service account can't read it.
     """
 
     api: str
@@ -120,6 +150,7 @@ class ObjectKind(Generic[T]):
     convert: Callable[[JsonObject], T | None]
     size_max: int = ENTRIES_MAX
     is_optional: bool = False
+    may_be_forbidden: bool = False
 
     def path(self, namespace: str) -> str:
         """Return the path of the objects in a namespace, or with "" in all."""
@@ -133,30 +164,34 @@ def _shared(text: str) -> str:
     return text
 
 
-def _identity(document: JsonObject) -> tuple[str, str, str]:
+def identity(document: JsonObject) -> tuple[str, str, str]:
+    """Return the fields of a KubernetesObject."""
     metadata = document["metadata"]
     return _shared(metadata["namespace"]), metadata["name"], _shared(metadata["creationTimestamp"])
 
 
-def _source(
-    document: JsonObject, hosts: Iterable[tuple[str, Backends]], *, is_rejected: bool = False
-) -> HostSource | None:
+def normalized_host(host: str) -> str:
+    """Return a host name in lower case, without the last dot, and of a limited length."""
+    return host.lower().removesuffix(".")[:HOST_CHARACTERS_MAX]
+
+
+def _is_ignored(document: JsonObject) -> bool:
     metadata = document["metadata"]
     is_solver = SOLVER_LABEL in metadata.get("labels", {})
-    is_ignored = metadata.get("annotations", {}).get(IGNORE_ANNOTATION, "").lower() == "true"
+    is_annotated = metadata.get("annotations", {}).get(IGNORE_ANNOTATION, "").lower() == "true"
     # Controllers take down the route of an object that is being deleted, and then its finalizer.
-    if is_solver or is_ignored or "deletionTimestamp" in metadata:
+    return is_solver or is_annotated or "deletionTimestamp" in metadata
+
+
+def _source(document: JsonObject, hosts: Iterable[tuple[str, Backends]]) -> HostSource | None:
+    if _is_ignored(document):
         return None
-    named = tuple(
-        (host.lower().removesuffix(".")[:HOST_CHARACTERS_MAX], backends)
-        for host, backends in hosts
-        if host
-    )
-    return HostSource(*_identity(document), named, is_rejected=is_rejected) if named else None
+    named = tuple((normalized_host(host), backends) for host, backends in hosts if host)
+    return HostSource(*identity(document), named) if named else None
 
 
 def _from_ingress(document: JsonObject) -> HostSource | None:
-    namespace, _, _ = _identity(document)
+    namespace, _, _ = identity(document)
     spec = document["spec"]
     default_paths = [{"backend": spec.get("defaultBackend", {})}]
     hosts = []
@@ -183,15 +218,15 @@ def _ingress_backend(namespace: str, backend: JsonObject) -> ServiceName | None:
     return ServiceName(namespace, service["name"])
 
 
-def _from_route(document: JsonObject) -> HostSource | None:
+def _from_route(kind: str, document: JsonObject) -> HostSource | None:
     """Convert an HTTPRoute or a GRPCRoute."""
-    namespace, _, _ = _identity(document)
+    namespace, _, _ = identity(document)
     spec = document["spec"]
     rules = [rule for rule in spec.get("rules", ()) if not _is_challenge(rule)]
     gateways = [
         parent for parent in spec.get("parentRefs", ()) if parent.get("kind") not in _MESH_PARENTS
     ]
-    if not rules or not gateways:
+    if not rules or not gateways or _is_ignored(document):
         return None
     backends: list[ServiceName | None] = []
     for rule in rules:
@@ -200,13 +235,40 @@ def _from_route(document: JsonObject) -> HostSource | None:
             backends.append(None)
         backends += [_route_backend(namespace, reference) for reference in _used_references(rule)]
 
-    conditions = _gateway_conditions(document, gateways)
-    accepting = [each for each in conditions if each.get("Accepted") == "True"]
+    accepted = _accepted_references(document, gateways)
+    accepting = [conditions for each in accepted for conditions in each]
     if accepting and all(each.get("ResolvedRefs") == "False" for each in accepting):
         backends = _with_unresolved(backends, spec["rules"])
     unique = tuple(dict.fromkeys(backends))
-    hosts = [(host, unique) for host in spec.get("hostnames", ())]
-    return _source(document, hosts, is_rejected=not accepting)
+    parents = (
+        _parent(namespace, reference, has_accepted=bool(conditions))
+        for reference, conditions in zip(gateways, accepted, strict=True)
+    )
+    return Route(
+        *identity(document),
+        tuple((normalized_host(host), unique) for host in spec.get("hostnames", ()) if host),
+        is_rejected=not accepting,
+        kind=kind,
+        backends=unique,
+        parents=tuple(parents),
+    )
+
+
+def _parent(namespace: str, reference: JsonObject, *, has_accepted: bool) -> Parent:
+    group, kind, namespace, name = _referent(namespace, reference)
+    gateway = _shared(name) if (group, kind) == (GATEWAY_GROUP, "Gateway") else ""
+    section, port = _section(reference)
+    return Parent(_shared(namespace), gateway, _shared(section), port, has_accepted)
+
+
+def _referent(namespace: str, reference: JsonObject) -> tuple[str, str, str, str]:
+    """Return the group, the kind, the namespace and the name of a route's parent."""
+    group, kind = reference.get("group", GATEWAY_GROUP), reference.get("kind", "Gateway")
+    return group, kind, reference.get("namespace", namespace), reference["name"]
+
+
+def _section(reference: JsonObject) -> tuple[str, int]:
+    return reference.get("sectionName", ""), int(reference.get("port", 0))
 
 
 def _used_references(rule: JsonObject) -> list[JsonObject]:
@@ -237,22 +299,29 @@ def _is_challenge(rule: JsonObject) -> bool:
     return all(path.startswith(CHALLENGE_PATH) for path in paths)
 
 
-def _gateway_conditions(route: JsonObject, gateways: list[JsonObject]) -> list[dict[str, str]]:
-    """Return the conditions of a route at each of its gateways, as their status by type.
+def _accepted_references(
+    route: JsonObject, references: list[JsonObject]
+) -> list[list[dict[str, str]]]:
+    """Return for each parent the conditions, by type, of the controllers that accept the route.
 
-    A controller may leave the status of a former parent.
+    A controller may leave the status of a former parent. Until it has reported on a listener, its
+    status for the rest of that Gateway counts, so that a change of `sectionName` keeps the names.
     """
+    namespace = route["metadata"]["namespace"]
+    by_referent: dict[object, list[JsonObject]] = {}
+    for status in route.get("status", {}).get("parents", ()):
+        by_referent.setdefault(_referent(namespace, status["parentRef"]), []).append(status)
 
-    def identify(parent: JsonObject) -> tuple[str, str, str]:
-        namespace = parent.get("namespace", route["metadata"]["namespace"])
-        return parent.get("kind", "Gateway"), namespace, parent["name"]
-
-    current = set(map(identify, gateways))
-    return [
-        {condition["type"]: condition["status"] for condition in status.get("conditions", ())}
-        for status in route.get("status", {}).get("parents", ())
-        if identify(status["parentRef"]) in current
-    ]
+    accepted = []
+    for reference in references:
+        statuses = by_referent.get(_referent(namespace, reference), [])
+        exact = [each for each in statuses if _section(each["parentRef"]) == _section(reference)]
+        conditions = (
+            {condition["type"]: condition["status"] for condition in status.get("conditions", ())}
+            for status in exact or statuses
+        )
+        accepted.append([each for each in conditions if each.get("Accepted") == "True"])
+    return accepted
 
 
 def _route_backend(namespace: str, reference: JsonObject) -> ServiceName:
@@ -262,7 +331,7 @@ def _route_backend(namespace: str, reference: JsonObject) -> ServiceName:
 
 
 def _from_service(document: JsonObject) -> HostSource | None:
-    namespace, name, created = _identity(document)
+    namespace, name, created = identity(document)
     service_type = document["spec"].get("type")
     if service_type == "ExternalName":
         return HostSource(namespace, name, created, (), is_external=True)
@@ -284,7 +353,7 @@ def _from_slice(document: JsonObject) -> EndpointSlice | None:
     )
     endpoints = tuple(_endpoint(endpoint) for endpoint in document.get("endpoints") or ())
     address_type = _shared(document["addressType"])
-    return EndpointSlice(*_identity(document), service, address_type, ports, endpoints)
+    return EndpointSlice(*identity(document), service, address_type, ports, endpoints)
 
 
 def _endpoint(endpoint: JsonObject) -> PodEndpoint:
@@ -299,8 +368,12 @@ def _endpoint(endpoint: JsonObject) -> PodEndpoint:
 
 
 INGRESSES = ObjectKind("/apis/networking.k8s.io/v1", "ingresses", _from_ingress)
-HTTP_ROUTES = ObjectKind(f"/apis/{GATEWAY_GROUP}/v1", "httproutes", _from_route, is_optional=True)
-GRPC_ROUTES = ObjectKind(f"/apis/{GATEWAY_GROUP}/v1", "grpcroutes", _from_route, is_optional=True)
+HTTP_ROUTES = ObjectKind(
+    f"/apis/{GATEWAY_GROUP}/v1", "httproutes", partial(_from_route, "HTTPRoute"), is_optional=True
+)
+GRPC_ROUTES = ObjectKind(
+    f"/apis/{GATEWAY_GROUP}/v1", "grpcroutes", partial(_from_route, "GRPCRoute"), is_optional=True
+)
 SERVICES = ObjectKind("/api/v1", "services", _from_service)
 HOST_SOURCES = (INGRESSES, HTTP_ROUTES, GRPC_ROUTES, SERVICES)
 ENDPOINT_SLICES = ObjectKind(

@@ -23,8 +23,8 @@ from gslb.kubernetes.objects import ObjectKind, T
 RETRY_MIN_S = 0.5
 RETRY_MAX_S = 8.0
 RELIST_S = 60.0  # between two lists that only look for objects beyond a namespace's limit
-# A server that is starting may not know its custom resources yet. A kind that had objects counts as
-# uninstalled only after so many lists in a row have found it missing, which takes about a minute.
+# A server that is starting may not know its custom resources and roles yet. A kind that had objects
+# counts as missing only after so many lists in a row have failed, which takes about a minute.
 MISSING_LISTS = 10
 # A server that can't encode an event ends the watch without an error, at every attempt. One that
 # shuts down does so only once.
@@ -45,6 +45,8 @@ class Reflector(Generic[T]):
     Attributes:
         objects: The last known objects.
         problem: Why they may be outdated; "" if they are current.
+        missing_lists: How many lists in a row have found an optional kind missing.
+        absence: Why the kind counts as missing, or "".
         excluded: The namespaces that it doesn't follow until its next list: see `split_off`.
     """
 
@@ -65,7 +67,8 @@ class Reflector(Generic[T]):
         self._isolate = isolate
         self._version = ""  # from which the next watch begins; "" if a list is needed
         self._retry_s = RETRY_MIN_S
-        self._missing_lists = 0
+        self.missing_lists = 0
+        self.absence = ""
         self._is_split_off = False
         self.objects: ObjectTable[T] = ObjectTable(kind.size_max)
         self.problem = NOT_LISTED
@@ -110,8 +113,8 @@ class Reflector(Generic[T]):
         objects.end_list()
         self.objects = objects
         self.excluded = set()
-        self.problem = ""
-        self._missing_lists = 0
+        self.problem = self.absence = ""
+        self.missing_lists = 0
         self._on_change()
 
     async def _watch(self) -> None:
@@ -199,12 +202,13 @@ class Reflector(Generic[T]):
     def _record_failure(self, error: KubernetesError) -> None:
         problem = str(error)
         is_missing = self.kind.is_optional and error.status == HTTPStatus.NOT_FOUND
-        self._missing_lists = self._missing_lists + 1 if is_missing else 0
+        is_missing |= self.kind.may_be_forbidden and error.status == HTTPStatus.FORBIDDEN
+        self.missing_lists = self.missing_lists + 1 if is_missing else 0
         has_objects = any(self.objects) or bool(self.excluded)
-        if is_missing and (self._missing_lists >= MISSING_LISTS or not has_objects):
+        if is_missing and (self.missing_lists >= MISSING_LISTS or not has_objects):
             self.objects = ObjectTable(self.kind.size_max)
             self.excluded = set()
-            problem = ""
+            self.absence, problem = problem, ""
         self._set_problem(problem)
 
     def _set_problem(self, problem: str) -> None:

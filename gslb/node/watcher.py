@@ -21,11 +21,13 @@ from gslb.config.files.texts import volume_version
 from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.control.dns.claims.cluster_objects import EndpointCounter, claims_of
+from gslb.control.dns.claims.listeners import AttachedSources, attach_routes
 from gslb.control.dns.claims.publisher import ClaimPublisher
 from gslb.errors import GslbError, NodeError, UnknownName
 from gslb.kubernetes.client import KubernetesClient
 from gslb.kubernetes.cluster_reflector import ClusterReflector
-from gslb.kubernetes.objects import ENDPOINT_SLICES, HOST_SOURCES
+from gslb.kubernetes.gateways import GATEWAYS
+from gslb.kubernetes.objects import ENDPOINT_SLICES, HOST_SOURCES, Route
 from gslb.kubernetes.reflector import NOT_LISTED
 from gslb.runtime.context import CLUSTER_KEY, CommandLineSettings
 
@@ -44,10 +46,19 @@ class ClusterWatcher:
         self._changed = asyncio.Event()
         self._sources = [ClusterReflector(client, kind, self._changed.set) for kind in HOST_SOURCES]
         self._slices = ClusterReflector(client, ENDPOINT_SLICES, self._changed.set)
-        self.reflectors: list[ClusterReflector[Any]] = [*self._sources, self._slices]
+        self._gateways = ClusterReflector(client, GATEWAYS, self._changed.set)
+        self.reflectors: list[ClusterReflector[Any]] = [
+            *self._sources,
+            self._gateways,
+            self._slices,
+        ]
         self._problem = NOT_LISTED
         self._counter = EndpointCounter()
         self._published: object = None  # the inputs of the last claims
+        self._objects: object = None  # the inputs of `_attached`
+        self._attached = AttachedSources([], set())
+        self._has_started = False
+        self._missing_lists: list[int] = []  # of each reflector, when all had first answered
 
     async def run(self) -> None:
         """Publish until cancelled. The caller runs the `reflectors`."""
@@ -55,27 +66,52 @@ class ClusterWatcher:
             self._changed.clear()
             self._publish()
             await asyncio.sleep(PUBLISH_INTERVAL_S)
-            await self._changed.wait()
+            if self._has_started:
+                await self._changed.wait()
 
     def _publish(self) -> None:
         problems = (reflector.problem for reflector in self.reflectors if reflector.problem)
         problem = next(problems, "")
+        if not self._has_started:
+            problem = self._start(problem)
         self._log_change(problem)
         if problem:
             self._publisher.report_error(problem)
-            # Both would keep the old objects in memory beside those of the next list.
-            self._published = None
+            # These would keep the old objects in memory beside those of the next list.
+            self._published = self._objects = None
+            self._attached = AttachedSources([], set())
             self._counter = EndpointCounter()
             return
         self._log_limits()
         self._publisher.identify(self._client.authority)
 
-        sources = list(chain.from_iterable(self._sources))
+        objects = list(chain.from_iterable(self._sources)), list(self._gateways)
+        if objects != self._objects:
+            self._objects, self._attached = objects, attach_routes(*objects)
+        if self._gateways.absence and any(isinstance(each, Route) for each in objects[0]):
+            self._log_missing_gateways()
+
+        sources, truncated = self._attached
         counts = self._counter.count(self._slices)
-        truncated = {name for reflector in self.reflectors for name in reflector.truncated}
+        truncated = truncated.union(*(reflector.truncated for reflector in self.reflectors))
         if (sources, counts, truncated) != self._published:
             self._published = sources, counts, truncated
             self._publisher.publish(claims_of(sources, counts), truncated)
+
+    def _start(self, problem: str) -> str:
+        """Return what the first claims still wait for, or "".
+
+        An API server that is starting refuses kinds that it serves a moment later. So a kind counts
+        as missing only if it is refused again after all others have been read.
+        """
+        if problem:
+            self._missing_lists = []
+            return problem
+        current = [reflector.missing_lists for reflector in self.reflectors]
+        self._missing_lists = self._missing_lists or current
+        pairs = zip(current, self._missing_lists, strict=True)
+        self._has_started = not any(0 < count <= earlier for count, earlier in pairs)
+        return "" if self._has_started else NOT_LISTED
 
     def waiting_for(self) -> str:
         """Return why this replica can't replace another one, or ""."""
@@ -89,6 +125,13 @@ class ClusterWatcher:
         elif self._problem and not problem:
             log.info("all objects are read; the claims follow the cluster")
         self._problem = problem
+
+    def _log_missing_gateways(self) -> None:
+        if not logs.is_repeat("no gateways", self._gateways.absence):
+            log.warning(
+                "can't read Gateways: routes claim their own `hostnames`, whatever the listeners are",
+                extra={"reason": self._gateways.absence},
+            )
 
     def _log_limits(self) -> None:
         for reflector in self.reflectors:

@@ -50,6 +50,16 @@ def route(name, *backends, kind="HTTPRoute", accepted="True", resolved="True"):
     return manifest(f"{GATEWAY_GROUP}/v1", kind, name, spec=spec, status={"parents": [parent]})
 
 
+def listener(name, hostname, **fields):
+    named = {"hostname": hostname} if hostname else {}
+    return {"name": name, "port": 80, "protocol": "HTTP", **named, **fields}
+
+
+def gateway(*listeners, name="public", **fields):
+    spec = {"gatewayClassName": "test", "listeners": list(listeners)}
+    return manifest(f"{GATEWAY_GROUP}/v1", "Gateway", name, spec=spec, **fields)
+
+
 def service(name, spec=None, **fields):
     ports = [{"name": "http", "port": 80, "targetPort": 8000}]
     return manifest("v1", "Service", name, spec={"ports": ports, **(spec or {})}, **fields)
