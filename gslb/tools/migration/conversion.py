@@ -19,6 +19,8 @@ Groups = Mapping[tuple[str, str], Sequence[RecordSet]]  # by name and type
 # The total size of the records that are copied for aliases: half the size limit of a zone file.
 COPIED_BYTES_MAX = 8 << 20
 LINE_BYTES = 32  # the size of a record without its name and its data
+# With these policies, even a single record may be only for some clients.
+_BY_CLIENT = frozenset({"GeoLocation", "CidrRoutingConfig"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +55,8 @@ def convert(
         raise GslbError(
             "the export has no SOA record, so the zone's name is unknown: export the whole zone"
         )
+    _report_unknown_routing(sets, notes)
+    sets = [record_set for record_set in sets if record_set.values or record_set.alias]
     policies = RoutingPolicies(sets, checks, notes)
     regions = Regions(existing)
     services = imported_services(policies, regions, notes)
@@ -65,6 +69,23 @@ def convert(
         if not is_steered and not belongs_to_provider:
             ordinary_sets.append(record_set)
     return ImportedZone(zone, _ordinary_records(ordinary_sets, notes), services, regions.new)
+
+
+def _report_unknown_routing(sets: Iterable[RecordSet], notes: ImportNotes) -> None:
+    """Report the record sets whose routing isn't in the export, or has no equivalent."""
+    for record_set in sets:
+        if record_set.traffic_policy:
+            problem = f"the traffic policy of its {record_set.type} records isn't in the export"
+            result = "it gets only what the export has, which may be nothing"
+        elif record_set.policy == "AZAffinity":
+            problem = "its records choose by Availability Zone, which only AWS knows"
+            result = "all clients get the Global record, or else the first"
+        elif record_set.policy == "SetIdentifier":
+            problem = "its records have a routing policy that gslb doesn't know"
+            result = "all clients get the first record"
+        else:
+            continue
+        notes.add_difference(record_set.name, problem, result)
 
 
 def _note_checks(
@@ -163,7 +184,8 @@ def _resolve_records(
     name = chosen.name
     kind = chosen.type
     for _ in range(DEPTH_MAX):
-        if len(groups[chosen.name, kind]) > 1:
+        is_restricted = chosen.policy in _BY_CLIENT and not chosen.is_default
+        if is_restricted or len(groups[chosen.name, kind]) > 1:
             problem = f"its {kind} records have a routing policy, but gslb steers only addresses"
             notes.add_difference(name, problem, f"all clients get {chosen.title}")
         if not chosen.alias:

@@ -150,6 +150,8 @@ class HealthChecks:
             return self._replacement_for(
                 record.check, f"{subject} has the type {kind}, which gslb doesn't support"
             )
+        if config.endpoint_type == "PRIVATE":
+            return self._replacement_for(record.check, f"{subject} runs inside a VPC")
         if not address:
             return self._replacement_for(
                 record.check, f"{subject} connects to {host!r}, which is not a single server"

@@ -3,6 +3,10 @@
 Record data is written as in a zone file, with two differences: escapes are octal, and names need
 no trailing dot (Amazon Route 53 Developer Guide, "DNS domain name format" and "Supported DNS record
 types").
+
+The keys for paging are those of ListResourceRecordSets and ListHealthChecks in the API Reference.
+The AWS CLI joins all pages and omits these keys, unless it gets `--no-paginate`. With `--max-items`
+it writes its own, `NextToken` (botocore's paginate.py).
 """
 
 from __future__ import annotations
@@ -32,8 +36,15 @@ PROBLEMS_MAX = 100
 ALIAS_TTL_S = 60
 WEIGHT_MAX = 255
 _ESCAPE = re.compile(r"\\([0-3][0-7]{2}|.)", re.DOTALL)
+# Each shows that there are other pages: `Marker` earlier ones, the rest later ones.
+_PAGING_KEYS = ("IsTruncated", "NextToken", "NextRecordName", "NextMarker", "Marker")
+_EXPORT_AT_ONCE = (
+    "export all pages with one command of the AWS CLI, without --max-items, --starting-token "
+    "and --no-paginate"
+)
 
-# The key of a record set that selects its routing policy; "" for simple routing.
+# The key of a record set that selects its routing policy; "" for simple routing. Every policy
+# requires a SetIdentifier, so that stands for those that AWS adds later.
 Route53Policy = Literal[
     "",
     "Weight",
@@ -43,6 +54,8 @@ Route53Policy = Literal[
     "Failover",
     "MultiValueAnswer",
     "CidrRoutingConfig",
+    "AZAffinity",
+    "SetIdentifier",
 ]
 
 
@@ -88,6 +101,10 @@ class _CidrRoutingConfig(_AwsObject):
     location_name: _Text | None = None
 
 
+class _AzAffinity(_AwsObject):
+    location_type: _Text | None = None
+
+
 class _AliasTarget(_AwsObject):
     dns_name: Annotated[_Text, Field(alias="DNSName")]
     evaluate_target_health: bool | None = None
@@ -112,6 +129,8 @@ class _ResourceRecordSet(_AwsObject):
     failover: _Text | None = None
     multi_value_answer: bool | None = None
     cidr_routing_config: _CidrRoutingConfig | None = None
+    az_affinity: Annotated[_AzAffinity | None, Field(alias="AZAffinity")] = None
+    traffic_policy_instance_id: _Text | None = None
 
     def policy(self) -> Route53Policy:
         """Return the routing policy. Raise ValueError if there are several."""
@@ -123,11 +142,14 @@ class _ResourceRecordSet(_AwsObject):
             "Failover": self.failover,
             "MultiValueAnswer": self.multi_value_answer or None,
             "CidrRoutingConfig": self.cidr_routing_config,
+            "AZAffinity": self.az_affinity,
         }
         policies = [policy for policy, option in options.items() if option is not None]
         if len(policies) > 1:
             raise ValueError(f"only one routing policy is allowed, not {' and '.join(policies)}")
-        return policies[0] if policies else ""
+        if policies:
+            return policies[0]
+        return "SetIdentifier" if self.set_identifier else ""
 
     def is_default(self) -> bool:
         """Return whether this is a primary record, or the one for all other locations."""
@@ -135,6 +157,8 @@ class _ResourceRecordSet(_AwsObject):
             return self.geo_location.country_code == "*"
         if self.cidr_routing_config is not None:
             return self.cidr_routing_config.location_name == "*"
+        if self.az_affinity is not None:
+            return self.az_affinity.location_type == "Global"
         return self.failover == "PRIMARY"
 
 
@@ -149,6 +173,7 @@ class AwsHealthCheckConfig(_AwsObject):
     search_string: str | None = None
     inverted: bool | None = None
     disabled: bool | None = None
+    endpoint_type: str | None = None
 
 
 class _HealthCheck(_AwsObject):
@@ -183,6 +208,8 @@ class RecordSet:
         bias: The bias of a geoproximity record.
         check: The ID of the health check.
         evaluates_target: Whether an alias is unhealthy while its target is (EvaluateTargetHealth).
+        traffic_policy: The ID of the traffic policy instance that has created it. Then it may have
+            neither values nor an alias.
     """
 
     name: str
@@ -200,6 +227,7 @@ class RecordSet:
     bias: int = 0
     check: str = ""
     evaluates_target: bool = False
+    traffic_policy: str = ""
 
     @property
     def title(self) -> str:
@@ -219,18 +247,13 @@ def read_record_sets(text: str, file: str) -> list[RecordSet]:
     Raises:
         ConfigError: With the first error of each invalid record set.
     """
-    document = _parse_json(text, file)
+    document = _parse_export(text, file)
     entries = document.get("ResourceRecordSets") if isinstance(document, Mapping) else document
     if not isinstance(entries, list):
         remedy = "create the file with: aws route53 list-resource-record-sets --hosted-zone-id ID"
         raise ConfigError(
             [ConfigProblem(file, 0, "", "the list ResourceRecordSets is missing", remedy)]
         )
-
-    # A continuation token means that the file has only the first page of the export.
-    if isinstance(document, Mapping) and document.get("NextToken"):
-        remedy = "export without --max-items"
-        raise ConfigError([ConfigProblem(file, 0, "NextToken", "records are missing", remedy)])
 
     if len(entries) > SETS_MAX:
         message = f"there are more than {SETS_MAX} record sets"
@@ -259,10 +282,10 @@ def read_health_checks(text: str, file: str) -> dict[str, AwsHealthCheckConfig]:
     """Parse the output of `aws route53 list-health-checks` into the configurations by ID.
 
     Raises:
-        ConfigError: If the text isn't a list of health checks.
+        ConfigError: If the text isn't a complete list of health checks.
     """
     try:
-        export = _HealthCheckList.model_validate(_parse_json(text, file))
+        export = _HealthCheckList.model_validate(_parse_export(text, file))
     except ValidationError as error:
         message = f"invalid list of health checks: {_describe(error)}"
         remedy = "create the file with: aws route53 list-health-checks"
@@ -270,12 +293,23 @@ def read_health_checks(text: str, file: str) -> dict[str, AwsHealthCheckConfig]:
     return {check.id: check.health_check_config for check in export.health_checks}
 
 
-def _parse_json(text: str, file: str) -> object:
+def _parse_export(text: str, file: str) -> object:
+    """Parse JSON. Raise ConfigError if it is invalid, or shows that it is a part of an export."""
     # Unlike json.loads, this limits nesting, and rejects strings that can't be written as UTF-8.
     try:
-        return from_json(text)
+        document = from_json(text)
     except ValueError as error:
-        raise ConfigError([ConfigProblem(file, 0, "", f"invalid JSON: {error}")]) from None
+        problem = ConfigProblem(file, 0, "", f"invalid JSON: {error}")
+        if str(error).startswith("trailing characters"):
+            message = f"{problem.message}, as in a file of joined pages"
+            problem = ConfigProblem(file, 0, "", message, _EXPORT_AT_ONCE)
+        raise ConfigError([problem]) from None
+
+    for key in _PAGING_KEYS:
+        if isinstance(document, Mapping) and document.get(key):
+            message = "the file has only one page of the export"
+            raise ConfigError([ConfigProblem(file, 0, key, message, _EXPORT_AT_ONCE)])
+    return document
 
 
 def _describe(error: ValueError) -> str:
@@ -298,7 +332,7 @@ def _record_set(entry: _ResourceRecordSet) -> RecordSet:
 
     target = entry.alias_target
     alias = absolute_name(target.dns_name) if target else ""
-    if not entry.resource_records and not alias:
+    if not (entry.resource_records or alias or entry.traffic_policy_instance_id):
         raise ValueError("either ResourceRecords or AliasTarget is required")
 
     proximity = entry.geo_proximity_location or _GeoProximityLocation()
@@ -319,6 +353,7 @@ def _record_set(entry: _ResourceRecordSet) -> RecordSet:
         bias=proximity.bias or 0,
         check=entry.health_check_id,
         evaluates_target=bool(target and target.evaluate_target_health),
+        traffic_policy=entry.traffic_policy_instance_id or "",
     )
 
 

@@ -1,3 +1,5 @@
+import json
+
 import pytest
 
 from gslb.errors import GslbError
@@ -5,7 +7,8 @@ from gslb.model import Record
 from gslb.tools.migration.conversion import convert
 from gslb.tools.migration.health_checks import HealthChecks
 from gslb.tools.migration.notes import ImportNotes
-from gslb.tools.migration.route53 import RecordSet
+from gslb.tools.migration.route53 import RecordSet, read_record_sets
+from tests.support.dns.route53_exports import alias, record
 
 ZONE = "example.com"
 SOA = RecordSet(ZONE, "SOA", 900, ("ns. x. 1 2 3 4 5",))
@@ -125,3 +128,35 @@ def test_all_names_of_a_full_zone_may_be_aliases():
     """Route 53's quota is 10,000 record sets."""
     conversion, _ = converted(*aliases_to([f'"{number:0100}"' for number in range(5)], 9_999))
     assert len(conversion.records) == 50_000
+
+
+def exported(*entries):
+    return converted(*read_record_sets(json.dumps({"ResourceRecordSets": entries}), "export.json"))
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        record(ZONE, "192.0.2.1", AZAffinity={"LocationType": "Region", "LocationId": "us-east-1"}),
+        alias(ZONE, "lb.example.net", evaluate=False, FuturePolicy=1),
+        record(ZONE, '"a"', kind="TXT", FuturePolicy=1),
+        record(ZONE, '"a"', kind="TXT", GeoLocation={"CountryCode": "DE"}),
+        record(ZONE, '"a"', kind="TXT", CidrRoutingConfig={"LocationName": "office"}),
+        record(ZONE, "192.0.2.1") | {"TrafficPolicyInstanceId": "1"},
+        record(ZONE) | {"TrafficPolicyInstanceId": "1"},
+    ],
+)
+def test_no_routing_is_dropped_silently(entry):
+    assert exported(entry)[1][0].startswith(f"error: {ZONE}: ")
+
+
+def test_a_single_record_for_all_clients_loses_no_routing():
+    assert exported(record(ZONE, '"a"', kind="TXT", GeoLocation={"CountryCode": "*"}))[1] == []
+
+
+def test_clients_outside_aws_get_the_global_record_of_az_affinity():
+    conversion, _ = exported(
+        record(ZONE, '"near"', kind="TXT", AZAffinity={"LocationType": "Region"}),
+        record(ZONE, '"far"', kind="TXT", AZAffinity={"LocationType": "Global"}),
+    )
+    assert [each.data for each in conversion.records] == ['"far"']

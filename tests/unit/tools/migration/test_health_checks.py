@@ -89,3 +89,9 @@ def test_checks_that_are_not_there():
 def test_a_wrong_replacement_is_refused(text):
     with pytest.raises(GslbError, match="write TARGET="):
         HealthChecks({}, [text])
+
+
+def test_a_check_from_inside_a_vpc_needs_a_replacement():
+    private = {"Type": "HTTP", "FullyQualifiedDomainName": "db.corp", "EndpointType": "PRIVATE"}
+    assert "VPC" in translated(**private).problem
+    assert translated("id-1=tcp://db.example.com:5432", **private).type == "tcp"

@@ -122,7 +122,7 @@ def test_an_error_names_the_key(keys, message):
 
 
 def test_unknown_keys_and_unset_policies_are_ignored():
-    extra = {"TrafficPolicyInstanceId": "1", "MultiValueAnswer": False, "Weight": None}
+    extra = {"Comment": "1", "MultiValueAnswer": False, "Weight": None}
     assert read(A | extra) == read(A)
 
 
@@ -146,6 +146,39 @@ def test_ten_thousand_errors_are_counted():
 )
 def test_what_is_no_export(text):
     assert len(errors(text)) == 1
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        {"NextToken": "eyJ9"},  # --max-items
+        {"IsTruncated": True, "NextRecordName": "x.example.com.", "NextRecordType": "A"},
+        {"IsTruncated": True},
+        {"IsTruncated": False, "NextRecordName": "x.example.com."},  # pages merged by key
+    ],
+)
+def test_one_page_of_record_sets_is_no_export(keys):
+    [error] = errors({"ResourceRecordSets": [A], **keys})
+    assert "only one page" in error and "--no-paginate" in error
+
+
+@pytest.mark.parametrize(
+    "keys", [{"NextToken": "eyJ9"}, {"IsTruncated": True, "NextMarker": "b"}, {"Marker": "a"}]
+)
+def test_one_page_of_health_checks_is_no_export(keys):
+    with pytest.raises(ConfigError, match="only one page"):
+        read_health_checks(json.dumps({"HealthChecks": [], **keys}), "checks.json")
+
+
+def test_a_response_of_the_api_that_needs_no_second_page_is_whole():
+    whole = {"IsTruncated": False, "MaxItems": "100", "NextToken": None}
+    assert read(A, **whole) == read(A)
+    assert read_health_checks(json.dumps({"HealthChecks": [], "Marker": "", **whole}), "f") == {}
+
+
+def test_joined_pages_are_named_as_the_cause():
+    [error] = errors((json.dumps({"ResourceRecordSets": [A]}) + "\n") * 2)
+    assert "joined pages" in error and "line 2" in error
 
 
 def test_health_checks():
