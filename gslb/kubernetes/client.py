@@ -1,6 +1,10 @@
 """Lists and watches objects at a Kubernetes API server, with the credentials of a service account.
 
 ARCHITECTURE.md explains why this uses no client library.
+
+Throttling follows client-go. `Retry-After` is a number of seconds (`retryAfterSeconds` in
+rest/request.go). A watch can also end with an ERROR event whose Status has the code 429, and then
+continues from its last version (`Reflector.watch` in tools/cache/reflector.go).
 """
 
 from __future__ import annotations
@@ -42,7 +46,33 @@ OBJECT_BYTES_MAX = 20 << 20
 MESSAGE_BYTES_MAX = 4096
 # A busy server responds with the status 429. Giving up would discard all earlier pages of a list.
 THROTTLED_RETRIES = 5
-THROTTLED_RETRY_S = 1.0  # the usual value of its Retry-After
+THROTTLED_RETRY_S = 1.0  # if it doesn't say how long to wait
+THROTTLED_MAX_S = 32.0  # for all retries of a request; then the objects count as outdated
+RETRY_AFTER_MAX_S = 60.0
+
+
+class Refusal(KubernetesError):
+    """An error that the API server has sent. `retry_after_s` is the pause that it asks for, or 0."""
+
+    def __init__(self, message: str, status: int, retry_after: str) -> None:
+        super().__init__(message, status)
+        seconds = float(retry_after) if retry_after.isdecimal() else 0.0
+        self.retry_after_s = min(seconds, RETRY_AFTER_MAX_S)
+
+
+class _Retries:
+    """The limit for the retries of one request that is throttled."""
+
+    def __init__(self) -> None:
+        self._pauses_s: list[float] = []
+
+    async def wait(self, refusal: Refusal) -> None:
+        """Wait until the request may be repeated, or else raise `refusal`."""
+        self._pauses_s.append(refusal.retry_after_s or THROTTLED_RETRY_S)
+        is_over = len(self._pauses_s) > THROTTLED_RETRIES or sum(self._pauses_s) > THROTTLED_MAX_S
+        if is_over or refusal.status != HTTPStatus.TOO_MANY_REQUESTS:
+            raise refusal
+        await asyncio.sleep(self._pauses_s[-1])
 
 
 class WatchResult(NamedTuple):
@@ -96,7 +126,7 @@ class KubernetesClient:
         position = ""
         while True:
             query = {**selectors, "limit": str(page_objects), "continue": position}
-            async with self._get(path, query) as response:
+            async with self._get(path, query, _Retries()) as response:
                 size_max = PAGE_BYTES_MAX if page_objects > 1 else OBJECT_BYTES_MAX
                 body = await _read(response, size_max)
                 if len(body) > size_max and page_objects > 1:
@@ -131,28 +161,33 @@ class KubernetesClient:
         query = {
             **selectors,
             "watch": "true",
-            "resourceVersion": version,
             "allowWatchBookmarks": "true",
             "timeoutSeconds": str(WATCH_S),
         }
         cpu_s: dict[str, float] = defaultdict(float)
-        async with self._get(path, query) as response:
-            while line := await _next_event(response):
-                started_at = time.thread_time()
-                event = parse_document(line)
-                item = event["object"]
-                if event["type"] == "ERROR":  # the response has already begun with the status 200
-                    raise self._refusal(path, item["code"], item.get("message", ""))
-                version = item["metadata"]["resourceVersion"]
-                if event["type"] == "BOOKMARK":
-                    continue
-                on_event(event["type"], item)
+        retries = _Retries()
+        while True:
+            async with self._get(path, {**query, "resourceVersion": version}, retries) as response:
+                while line := await _next_event(response):
+                    started_at = time.thread_time()
+                    event = parse_document(line)
+                    item = event["object"]
+                    if event["type"] == "ERROR":  # the response has begun with the status 200
+                        pause = str(item.get("details", {}).get("retryAfterSeconds", ""))
+                        refusal = self._refusal(path, item["code"], item.get("message", ""), pause)
+                        break
+                    version = item["metadata"]["resourceVersion"]
+                    if event["type"] == "BOOKMARK":
+                        continue
+                    on_event(event["type"], item)
 
-                used_s = time.thread_time() - started_at
-                cpu_s[item["metadata"]["namespace"]] += used_s
-                if is_paced and used_s >= EXPENSIVE_EVENT_S:
-                    await asyncio.sleep(min(used_s, PAUSE_MAX_S))
-        return WatchResult(version, cpu_s)
+                    used_s = time.thread_time() - started_at
+                    cpu_s[item["metadata"]["namespace"]] += used_s
+                    if is_paced and used_s >= EXPENSIVE_EVENT_S:
+                        await asyncio.sleep(min(used_s, PAUSE_MAX_S))
+                else:
+                    return WatchResult(version, cpu_s)
+            await retries.wait(refusal)
 
     async def next_namespace(self, path: str, selectors: Mapping[str, str], version: str) -> str:
         """Return the namespace of the first change after `version`, or "". Raises KubernetesError.
@@ -160,7 +195,7 @@ class KubernetesClient:
         Unlike `watch`, this also works for an object that the server can't send as JSON.
         """
         query = {**selectors, "watch": "true", "resourceVersion": version, "timeoutSeconds": "1"}
-        async with self._get(path, query, METADATA_TYPE) as response:
+        async with self._get(path, query, _Retries(), METADATA_TYPE) as response:
             try:
                 size = int.from_bytes(await response.content.readexactly(LENGTH_BYTES), "big")
                 return namespace_of(await response.content.readexactly(min(size, OBJECT_BYTES_MAX)))
@@ -169,15 +204,23 @@ class KubernetesClient:
 
     @contextlib.asynccontextmanager
     async def _get(
-        self, path: str, query: Mapping[str, str], media_type: str = "application/json"
+        self,
+        path: str,
+        query: Mapping[str, str],
+        retries: _Retries,
+        media_type: str = "application/json",
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Send a request. Any failure, also while its body is parsed, is a KubernetesError."""
         url = self._url + path
         try:
-            async with await self._send(url, query, media_type) as response:
-                if response.status != HTTPStatus.OK:
-                    raise self._refusal(path, response.status, await _message(response))
-                yield response
+            while True:
+                async with await self._send(url, query, media_type) as response:
+                    if response.status == HTTPStatus.OK:
+                        yield response
+                        return
+                    pause = response.headers.get("Retry-After", "")
+                    refusal = self._refusal(path, response.status, await _message(response), pause)
+                await retries.wait(refusal)
         except TimeoutError:
             raise KubernetesError(f"{url}: the API server doesn't respond") from None
         except (aiohttp.ClientError, HttpProcessingError, OSError) as error:
@@ -188,27 +231,19 @@ class KubernetesClient:
     async def _send(
         self, url: str, query: Mapping[str, str], media_type: str
     ) -> aiohttp.ClientResponse:
-        """Return the first response that isn't throttled, or else the last one."""
-        retries = 0
-        while True:
-            # The kubelet replaces the CA and the token while the pod runs.
-            tls = tls_context(str(self._account / "ca.crt"))
-            self.authority = (self._account / "ca.crt").read_text("latin-1")
-            self._token = (self._account / "token").read_text().strip() or self._token
-            headers = {"Authorization": f"Bearer {self._token}", "Accept": media_type}
-            response = await self._session.get(
-                url, params=query, headers=headers, ssl=tls, allow_redirects=False
-            )
-            if response.status != HTTPStatus.TOO_MANY_REQUESTS or retries == THROTTLED_RETRIES:
-                return response
-            response.release()
-            retries += 1
-            await asyncio.sleep(THROTTLED_RETRY_S)
+        # The kubelet replaces the CA and the token while the pod runs.
+        tls = tls_context(str(self._account / "ca.crt"))
+        self.authority = (self._account / "ca.crt").read_text("latin-1")
+        self._token = (self._account / "token").read_text().strip() or self._token
+        headers = {"Authorization": f"Bearer {self._token}", "Accept": media_type}
+        return await self._session.get(
+            url, params=query, headers=headers, ssl=tls, allow_redirects=False
+        )
 
-    def _refusal(self, path: str, status: int, message: str) -> KubernetesError:
+    def _refusal(self, path: str, status: int, message: str, retry_after: str) -> Refusal:
         if status == HTTPStatus.FORBIDDEN:
             message = "allow the service account to list and watch these objects: see docs/howto/kubernetes.md"
-        return KubernetesError(f"{self._url}{path}: status {status}: {message}", status)
+        return Refusal(f"{self._url}{path}: status {status}: {message}", status, retry_after)
 
 
 async def _read(response: aiohttp.ClientResponse, size_max: int) -> bytearray:

@@ -1,6 +1,9 @@
 """Reads the namespace from a watch event in protobuf, for events that can't be sent as JSON.
 
-Source: https://kubernetes.io/docs/reference/using-api/api-concepts/#protobuf-encoding
+Only the object has the envelope that begins with a magic number, not the event around it.
+
+Sources: https://kubernetes.io/docs/reference/using-api/api-concepts/#protobuf-encoding, and
+`serveWatchHandler` in k8s.io/apiserver (pkg/endpoints/handlers/watch.go).
 """
 
 from __future__ import annotations
@@ -15,9 +18,13 @@ _VARINT_BYTES_MAX = 5
 
 def namespace_of(event: bytes) -> str:
     """Return the namespace of an event's object, or "" if it has none. Raises ValueError."""
+    if _field(memoryview(event), 1) == b"ERROR":  # WatchEvent.type; its object is a Status
+        return ""
     extension = _field(memoryview(event), 2)  # WatchEvent.object
-    envelope = _field(extension, 1)[len(_MAGIC) :]  # RawExtension.raw
-    item = _field(envelope, 2)  # Unknown.raw
+    envelope = _field(extension, 1)  # RawExtension.raw
+    if envelope[: len(_MAGIC)] != _MAGIC:
+        raise ValueError("the object of an event is not in Kubernetes' protobuf envelope")
+    item = _field(envelope[len(_MAGIC) :], 2)  # Unknown.raw
     metadata = _field(item, 1)  # PartialObjectMetadata.metadata
     return bytes(_field(metadata, 3)).decode()  # ObjectMeta.namespace
 

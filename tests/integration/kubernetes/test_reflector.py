@@ -5,6 +5,7 @@ import itertools
 import json
 import ssl
 from dataclasses import replace
+from http import HTTPStatus
 from types import SimpleNamespace
 
 import pytest
@@ -13,10 +14,31 @@ from aiohttp.test_utils import RawTestServer
 
 from gslb.kubernetes import client, cluster_reflector, reflector
 from gslb.kubernetes.objects import HTTP_ROUTES
+from gslb.kubernetes.protobuf_events import METADATA_TYPE
 from tests.support.config.kubernetes_objects import protobuf_event, route
 from tests.support.tls.certificates import Authority
 
 KIND = replace(HTTP_ROUTES, size_max=4)
+JSON = "application/json"
+
+
+def failure(code, retry_after_s=None):
+    """The Status that an API server sends, as a body or as the object of an ERROR event."""
+    details = {} if retry_after_s is None else {"details": {"retryAfterSeconds": retry_after_s}}
+    message = HTTPStatus(code).phrase
+    return {"kind": "Status", "status": "Failure", "code": code, "message": message, **details}
+
+
+def objection(request):
+    """The status with which an API server would refuse a request, or None."""
+    query = request.query
+    if not request.headers.get("Authorization", "").removeprefix("Bearer").strip():
+        return 401
+    if request.headers["Accept"] not in {JSON, METADATA_TYPE}:
+        return 406
+    numbers = (query.get(name, "0") for name in ("limit", "timeoutSeconds", "resourceVersion"))
+    is_ambiguous = query.get("continue") and query.get("resourceVersion")
+    return 400 if is_ambiguous or not all(each.isdecimal() for each in numbers) else None
 
 
 class Dialogue:
@@ -35,13 +57,22 @@ class Dialogue:
             request.transport.close()
         return response
 
-    async def answer(self, *documents, status=200):
+    async def answer(self, *documents, status=200, retry_after_s=None):
+        if status != 200:
+            documents = [failure(status, retry_after_s)]
         text = "".join(json.dumps(document) + "\n" for document in documents)
-        await self.answer_with(text.encode(), status)
+        headers = {} if retry_after_s is None else {"Retry-After": str(retry_after_s)}
+        await self._send(web.Response(status=status, text=text, content_type=JSON, headers=headers))
 
-    async def answer_with(self, body, status=200):
-        self._responses.put_nowait(web.Response(status=status, body=body))
+    async def answer_with(self, body):
+        assert self.request.headers["Accept"] == METADATA_TYPE
+        headers = {"Content-Type": "application/vnd.kubernetes.protobuf;stream=watch"}
+        await self._send(web.Response(body=body, headers=headers))
+
+    async def _send(self, response):
+        self._responses.put_nowait(response)
         self.request = await self.requests.get()
+        assert objection(self.request) is None
 
     async def cut_off(self):
         """Begin the response, and close the connection, as a proxy does."""
@@ -99,7 +130,7 @@ async def api(tmp_path, monkeypatch):
 
 async def test_after_an_expired_watch_only_a_complete_list_replaces_the_objects(api):
     await api.answer(page("old"))
-    await api.answer({"type": "ERROR", "object": {"code": 410}})
+    await api.answer({"type": "ERROR", "object": failure(410)})
     await api.answer(page("a", more="next"))
     assert api.request.query["continue"] == "next"
     await api.answer(status=410)
@@ -132,6 +163,52 @@ async def test_a_throttled_request_is_repeated_but_not_forever(api):
         assert (api.names(), api.reflector.problem) == (["a", "b"], "")
         await api.answer(status=429)
     assert "status 429" in api.reflector.problem
+
+
+@pytest.fixture
+def pauses(monkeypatch):
+    """The pauses after refusals, which take no time."""
+    seconds = []
+
+    async def sleep(delay_s):
+        if delay_s > 0:
+            seconds.append(delay_s)
+
+    for module in (client, reflector):
+        monkeypatch.setattr(module, "asyncio", SimpleNamespace(sleep=sleep))
+    return seconds
+
+
+async def test_a_throttled_request_waits_as_long_as_the_server_asks(api, pauses):
+    await api.answer(page("a", more="next"))
+    await api.answer(status=429, retry_after_s=32)  # the longest of API Priority and Fairness
+    assert (pauses, api.request.query["continue"]) == ([32], "next")
+
+
+async def test_a_watch_that_is_throttled_midway_continues_without_a_list(api, pauses):
+    await api.answer(page("a"))
+    await api.answer(event("ADDED", route("b")), {"type": "ERROR", "object": failure(429, 3)})
+    assert (pauses, api.request.query["resourceVersion"]) == ([3], "2")
+    assert (api.names(), api.reflector.problem) == (["a", "b"], "")
+
+
+async def test_a_watch_that_stays_throttled_is_a_problem(api, pauses):
+    await api.answer(page("a"))
+    await api.answer(status=429, retry_after_s=20)
+    await api.answer({"type": "ERROR", "object": failure(429, 20)})
+    assert (pauses, api.names()) == ([20, 20], ["a"])
+    assert "status 429" in api.reflector.problem
+
+
+@pytest.mark.parametrize(
+    ("status", "retry_after_s", "expected"),
+    [(503, 5, [5]), (429, 86_400, [client.RETRY_AFTER_MAX_S]), (503, "soon", [])],
+)
+async def test_the_next_list_after_a_failure_waits_too(
+    api, pauses, status, retry_after_s, expected
+):
+    await api.answer(status=status, retry_after_s=retry_after_s)
+    assert pauses == expected and f"status {status}" in api.reflector.problem
 
 
 async def test_a_list_that_is_cut_off_is_a_problem(api):
@@ -306,6 +383,18 @@ async def test_a_stalled_watch_otherwise_leads_to_a_new_list(api, monkeypatch, r
     await api.answer_with(response)
     await api.answer(page("b"))
     assert api.names() == ["b"]
+
+
+@pytest.mark.parametrize(
+    "message",
+    [protobuf_event("flood", b"ERROR"), protobuf_event("flood").replace(b"k8s\0", b"k8s\1")],
+    ids=["a Status", "another envelope"],
+)
+async def test_no_namespace_is_read_from_what_is_no_object(api, message):
+    await api.answer(page("a"))
+    await stall(api)
+    await api.answer_with(framed(message))
+    assert "watch" not in api.request.query
 
 
 async def test_watches_that_end_on_time_have_not_stalled(api, monkeypatch):

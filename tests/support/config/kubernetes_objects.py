@@ -103,7 +103,7 @@ def protobuf_object(api, kind, message):
     return b"k8s\0" + protobuf_field(1, type_meta) + protobuf_field(2, message)
 
 
-def protobuf_event(namespace):
+def protobuf_event(namespace, kind=b"ADDED"):
     metadata = protobuf_field(1, b"n" * 200) + protobuf_field(3, namespace.encode())
     item = protobuf_object("meta.k8s.io/v1", "PartialObjectMetadata", protobuf_field(1, metadata))
-    return protobuf_field(1, b"ADDED") + protobuf_field(2, protobuf_field(1, item))
+    return protobuf_field(1, kind) + protobuf_field(2, protobuf_field(1, item))
