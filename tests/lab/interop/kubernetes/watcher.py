@@ -39,8 +39,10 @@ from tests.support.config.kubernetes_objects import (
     UNREADABLE_FIELDS,
     endpoint,
     endpoint_slice,
+    gateway,
     host,
     ingress,
+    listener,
     manifest,
     route,
     service,
@@ -92,10 +94,14 @@ def test_clients_follow_ready_pods_and_then_go_to_the_virtual_machines(site):
 
 def test_every_kind_of_object_claims_names_also_if_the_gateway_api_comes_later(site):
     cluster = site.clusters[EU]
-    for kind in ("HTTPRoute", "GRPCRoute"):
+    for kind in ("Gateway", "HTTPRoute", "GRPCRoute"):
         cluster.install_kind(GATEWAY_GROUP, kind)
     balanced = {"type": "LoadBalancer", "selector": {"app": "web"}}
+    nameless = route("nameless", {"name": "web"})
+    del nameless["spec"]["hostnames"]
     cluster.apply(
+        gateway(listener("any", ""), listener("named", host("listener"))),
+        nameless,
         route("rejected", {"name": "web"}, accepted="False"),
         route("unresolved", {"name": "web"}, resolved="False"),
         route("canary", {"name": "web"}, {"name": "missing", "weight": 0}),
@@ -106,7 +112,7 @@ def test_every_kind_of_object_claims_names_also_if_the_gateway_api_comes_later(s
         ingress("external", "legacy"),
         service("mqtt", balanced, annotations={"gslb/hostnames": host("mqtt")}),
     )
-    wanted = dict.fromkeys(("canary", "grpc", "shop", "external", "mqtt"), "all")
+    wanted = dict.fromkeys(("canary", "grpc", "shop", "external", "mqtt", "listener"), "all")
     wanted |= {"partial": "some", "rejected": None, "unresolved": "none"}
     until(
         lambda: {name: readiness(site, name).get(EU) for name in wanted} == wanted, 30, "all claims"
