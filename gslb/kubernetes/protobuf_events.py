@@ -18,7 +18,7 @@ _VARINT_BYTES_MAX = 5
 
 def namespace_of(event: bytes) -> str:
     """Return the namespace of an event's object, or "" if it has none. Raises ValueError."""
-    if _field(memoryview(event), 1) == b"ERROR":  # WatchEvent.type; its object is a Status
+    if bytes(_field(memoryview(event), 1)) == b"ERROR":  # WatchEvent.type; its object is a Status
         return ""
     extension = _field(memoryview(event), 2)  # WatchEvent.object
     envelope = _field(extension, 1)  # RawExtension.raw

@@ -162,3 +162,9 @@ def test_the_free_texts_of_an_endpoint_take_no_memory():
     bloated = endpoint("10.0.0.1", pod="😀" * 255) | {"zone": "😈" * 63}
     item = ENDPOINT_SLICES.convert(endpoint_slice("web", bloated))
     assert len(pickle.dumps(item.endpoints)) < 150
+
+
+def test_the_parents_of_a_route_without_names_count_towards_the_limit():
+    document = route("a", {"name": "web"})
+    document["spec"] |= {"hostnames": [], "parentRefs": [{"name": name} for name in "abc"]}
+    assert HTTP_ROUTES.convert(document).size == 3
