@@ -51,7 +51,7 @@ THROTTLED_MAX_S = 32.0  # for all retries of a request; then the objects count a
 RETRY_AFTER_MAX_S = 60.0
 
 
-class Refusal(KubernetesError):
+class ApiServerError(KubernetesError):
     """An error that the API server has sent. `retry_after_s` is the pause that it asks for, or 0."""
 
     def __init__(self, message: str, status: int, retry_after: str) -> None:
@@ -66,7 +66,7 @@ class _Retries:
     def __init__(self) -> None:
         self._pauses_s: list[float] = []
 
-    async def wait(self, refusal: Refusal) -> None:
+    async def wait(self, refusal: ApiServerError) -> None:
         """Wait until the request may be repeated, or else raise `refusal`."""
         self._pauses_s.append(refusal.retry_after_s or THROTTLED_RETRY_S)
         is_over = len(self._pauses_s) > THROTTLED_RETRIES or sum(self._pauses_s) > THROTTLED_MAX_S
@@ -240,10 +240,10 @@ class KubernetesClient:
             url, params=query, headers=headers, ssl=tls, allow_redirects=False
         )
 
-    def _refusal(self, path: str, status: int, message: str, retry_after: str) -> Refusal:
+    def _refusal(self, path: str, status: int, message: str, retry_after: str) -> ApiServerError:
         if status == HTTPStatus.FORBIDDEN:
             message = "allow the service account to list and watch these objects: see docs/howto/kubernetes.md"
-        return Refusal(f"{self._url}{path}: status {status}: {message}", status, retry_after)
+        return ApiServerError(f"{self._url}{path}: status {status}: {message}", status, retry_after)
 
 
 async def _read(response: aiohttp.ClientResponse, size_max: int) -> bytearray:

@@ -22,7 +22,7 @@ _ROUTE_KINDS = ("HTTPRoute", "GRPCRoute")
 _OTHER_PROTOCOLS = frozenset({"TCP", "TLS", "UDP"})
 
 
-class Listener(NamedTuple):
+class GatewayListener(NamedTuple):
     """A listener of a Gateway.
 
     Attributes:
@@ -44,7 +44,7 @@ class Listener(NamedTuple):
 class Gateway(KubernetesObject):
     """A Gateway of the Gateway API."""
 
-    listeners: tuple[Listener, ...]
+    listeners: tuple[GatewayListener, ...]
 
     @property
     def size(self) -> int:
@@ -55,14 +55,14 @@ def _from_gateway(document: JsonObject) -> Gateway:
     return Gateway(*identity(document), tuple(map(_listener, document["spec"]["listeners"])))
 
 
-def _listener(listener: JsonObject) -> Listener:
+def _listener(listener: JsonObject) -> GatewayListener:
     allowed = listener.get("allowedRoutes", {})
     listed = [(each.get("group", GATEWAY_GROUP), each["kind"]) for each in allowed.get("kinds", ())]
     kinds = tuple(kind for kind in _ROUTE_KINDS if not listed or (GATEWAY_GROUP, kind) in listed)
     namespaces = allowed.get("namespaces", {})
     origin = namespaces.get("from", "Same")
     selector = json.dumps(namespaces.get("selector"), sort_keys=True)
-    return Listener(
+    return GatewayListener(
         listener["name"],
         listener["port"],
         normalized_host(listener.get("hostname", "")),

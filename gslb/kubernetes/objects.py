@@ -94,7 +94,7 @@ class Parent(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Route(HostSource):
+class GatewayRoute(HostSource):
     """An HTTPRoute or a GRPCRoute. Its `hosts` are its own names, which listeners may change."""
 
     kind: str
@@ -244,7 +244,7 @@ def _from_route(kind: str, document: JsonObject) -> HostSource | None:
         _parent(namespace, reference, has_accepted=bool(conditions))
         for reference, conditions in zip(gateways, accepted, strict=True)
     )
-    return Route(
+    return GatewayRoute(
         *identity(document),
         tuple((normalized_host(host), unique) for host in spec.get("hostnames", ()) if host),
         is_rejected=not accepting,

@@ -16,7 +16,7 @@ from typing import Generic
 from gslb.common.json_documents import JsonObject
 from gslb.common.logs import is_repeat
 from gslb.errors import KubernetesError
-from gslb.kubernetes.client import WATCH_S, KubernetesClient, Refusal
+from gslb.kubernetes.client import WATCH_S, ApiServerError, KubernetesClient
 from gslb.kubernetes.object_table import ObjectTable
 from gslb.kubernetes.objects import ObjectKind, T
 
@@ -83,7 +83,7 @@ class Reflector(Generic[T]):
                 await self._watch()
             except KubernetesError as error:
                 self._record_failure(error)
-                asked_s = error.retry_after_s if isinstance(error, Refusal) else 0.0
+                asked_s = error.retry_after_s if isinstance(error, ApiServerError) else 0.0
                 await asyncio.sleep(max(self._retry_s, asked_s))
                 self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
             finally:

@@ -27,7 +27,7 @@ from gslb.errors import GslbError, NodeError, UnknownName
 from gslb.kubernetes.client import KubernetesClient
 from gslb.kubernetes.cluster_reflector import ClusterReflector
 from gslb.kubernetes.gateways import GATEWAYS
-from gslb.kubernetes.objects import ENDPOINT_SLICES, HOST_SOURCES, Route
+from gslb.kubernetes.objects import ENDPOINT_SLICES, HOST_SOURCES, GatewayRoute
 from gslb.kubernetes.reflector import NOT_LISTED
 from gslb.runtime.context import CLUSTER_KEY, CommandLineSettings
 
@@ -88,7 +88,7 @@ class ClusterWatcher:
         objects = list(chain.from_iterable(self._sources)), list(self._gateways)
         if objects != self._objects:
             self._objects, self._attached = objects, attach_routes(*objects)
-        if self._gateways.absence and any(isinstance(each, Route) for each in objects[0]):
+        if self._gateways.absence and any(isinstance(each, GatewayRoute) for each in objects[0]):
             self._log_missing_gateways()
 
         sources, truncated = self._attached

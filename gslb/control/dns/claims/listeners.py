@@ -9,8 +9,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from gslb.kubernetes.gateways import Gateway, Listener
-from gslb.kubernetes.objects import ENTRIES_MAX, HostSource, Parent, Route
+from gslb.kubernetes.gateways import Gateway, GatewayListener
+from gslb.kubernetes.objects import ENTRIES_MAX, GatewayRoute, HostSource, Parent
 
 _Gateways = Mapping[tuple[str, str], Gateway]  # by namespace and name
 
@@ -28,7 +28,7 @@ def attach_routes(sources: Iterable[HostSource], gateways: Iterable[Gateway]) ->
     attached = AttachedSources([], set())
     sizes: Counter[tuple[str, str]] = Counter()  # by namespace and kind
     for source in sorted(sources, key=lambda each: (each.created, each.name)):
-        if not isinstance(source, Route):
+        if not isinstance(source, GatewayRoute):
             attached.sources.append(source)
             continue
         key = source.namespace, source.kind
@@ -43,7 +43,7 @@ def attach_routes(sources: Iterable[HostSource], gateways: Iterable[Gateway]) ->
     return attached
 
 
-def _split(route: Route, gateways: _Gateways) -> Iterator[HostSource]:
+def _split(route: GatewayRoute, gateways: _Gateways) -> Iterator[HostSource]:
     own = [host for host, _ in route.hosts]
     is_served = dict.fromkeys(own, False)
     for parent in route.parents:
@@ -60,7 +60,9 @@ def _split(route: Route, gateways: _Gateways) -> Iterator[HostSource]:
             )
 
 
-def _names_at(gateway: Gateway, parent: Parent, route: Route, own: Sequence[str]) -> Iterator[str]:
+def _names_at(
+    gateway: Gateway, parent: Parent, route: GatewayRoute, own: Sequence[str]
+) -> Iterator[str]:
     shared = [
         (listener, name)
         for listener in gateway.listeners
@@ -79,7 +81,7 @@ def _names_at(gateway: Gateway, parent: Parent, route: Route, own: Sequence[str]
             yield name
 
 
-def _takes(listener: Listener, parent: Parent, route: Route) -> bool:
+def _takes(listener: GatewayListener, parent: Parent, route: GatewayRoute) -> bool:
     return (
         parent.section in {"", listener.name}
         and parent.port in {0, listener.port}
