@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
+import random
 from abc import abstractmethod
 from functools import partial
 
@@ -124,16 +126,21 @@ class Cloud(Application):
 
 
 class Resolver(Program):
-    """A DNS resolver on UDP.
+    """A DNS resolver.
 
     Attributes:
         records: The TTL and the data of the records, by name and type.
         rcode: That of all responses. They have records only with NOERROR.
         delay_s: How long each response takes.
+        tcp: What it does with a query over TCP: "answer", "close" or "ignore".
+        records_max: By transport: with more records, it answers with a random choice, without TC.
     """
 
     def __init__(self, host: Host) -> None:
         super().__init__(host)
+        self.tcp = "answer"
+        self.records_max: dict[str, int] = {}
+        self._random = random.Random(0)
         self.records: dict[tuple[str, str], tuple[int, list[str]]] = {}
         self.rcode = dns.rcode.NOERROR
         self.delay_s = 0.0
@@ -142,8 +149,19 @@ class Resolver(Program):
         await asyncio.get_running_loop().create_datagram_endpoint(
             partial(_ResolverSocket, self), (self.host.address, DNS_PORT)
         )
+        await asyncio.start_server(self._serve_tcp, self.host.address, DNS_PORT)
 
-    def respond(self, packet: bytes) -> bytes:
+    async def _serve_tcp(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(OSError, EOFError):
+            query = await reader.readexactly(int.from_bytes(await reader.readexactly(2)))
+            if self.tcp == "ignore":
+                await reader.read()
+            elif self.tcp == "answer":
+                response = self.respond(query, "tcp")
+                await asyncio.sleep(self.delay_s)
+                writer.write(len(response).to_bytes(2) + response)
+
+    def respond(self, packet: bytes, transport: str = "udp") -> bytes:
         query = dns.message.from_wire(packet)
         [question] = query.question
         name = question.name.to_text(omit_final_dot=True).lower()
@@ -153,6 +171,8 @@ class Resolver(Program):
         response.set_rcode(self.rcode)
         if self.rcode == dns.rcode.NOERROR and (name, record_type) in self.records:
             ttl_s, data = self.records[name, record_type]
+            if len(data) > self.records_max.get(transport, len(data)):
+                data = self._random.sample(data, self.records_max[transport])
             records = dns.rrset.from_text(question.name, ttl_s, "IN", record_type, *data)
             response.answer.append(records)
         return response.to_wire()

@@ -17,7 +17,7 @@ from pathlib import Path
 # The PATH with which the run began. Tests get another one (selection.py), so a pytest inside a test sees less.
 _CACHE = Path(__file__).resolve().parents[2] / ".cache"
 _CACHE_BINS = [
-    str(_CACHE / name / "bin") for name in ("traefik", "helm", "coredns", "uv")
+    str(_CACHE / name / "bin") for name in ("traefik", "helm", "coredns", "consul", "uv")
 ]  # see the Makefile
 FULL_PATH = os.pathsep.join(
     (os.environ.get("PATH", os.defpath), "/usr/sbin", "/sbin", *_CACHE_BINS)
@@ -37,6 +37,7 @@ PACKAGES = {  # Debian's package for each program
     "certbot-dns-rfc2136": "python3-certbot-dns-rfc2136",
     "certutil": "libnss3-tools",
     "chromium": "chromium",
+    "consul": "",  # like traefik
     "coredns": "",  # like traefik
     "curl": "curl",
     "delv": "bind9-dnsutils",

@@ -80,8 +80,10 @@ async def search(resolvers: Sequence[tuple[str, int]], names: Sequence[str], kin
     return await lookup(resolvers, last, kind)
 
 
-async def lookup(resolvers: Sequence[tuple[str, int]], name: str, kind: str) -> DnsReply:
-    """Return the first usable reply for a name and a record type.
+async def lookup(
+    resolvers: Sequence[tuple[str, int]], name: str, kind: str, *, over_tcp: bool = False
+) -> DnsReply:
+    """Return the first usable reply for a name and a record type. `over_tcp` skips UDP.
 
     Raises:
         NoReply: With the last error of each resolver.
@@ -91,7 +93,7 @@ async def lookup(resolvers: Sequence[tuple[str, int]], name: str, kind: str) -> 
         for host, port in resolvers:
             try:
                 async with asyncio.timeout(TRY_S):
-                    return await _query(host, port, name, kind)
+                    return await _query(host, port, name, kind, over_tcp=over_tcp)
             except TimeoutError:
                 errors[f"{host}:{port}"] = f"no answer within {TRY_S:g} s"
             except (UnusableReply, OSError, asyncio.IncompleteReadError) as error:
@@ -102,25 +104,31 @@ async def lookup(resolvers: Sequence[tuple[str, int]], name: str, kind: str) -> 
     )
 
 
-async def _query(host: str, port: int, name: str, kind: str) -> DnsReply:
-    """Query one resolver over UDP, and again over TCP if the reply is truncated."""
+async def _query(host: str, port: int, name: str, kind: str, *, over_tcp: bool) -> DnsReply:
+    """Query one resolver, and again over TCP if its reply over UDP is truncated."""
     query_id = secrets.randbelow(65_536)
-    wire = encode_query(name, kind, query_id)
+    send = _query_over_tcp if over_tcp else _query_over_udp
+    data = await send(host, port, encode_query(name, kind, query_id))
+    reply = parse_reply(data, name, kind, query_id)
+    if not reply.truncated:
+        return replace(reply, name=name, resolver=(host, port), is_over_tcp=over_tcp)
+    if over_tcp:
+        raise UnusableReply("it is truncated over TCP, too")
+    return await _query(host, port, name, kind, over_tcp=True)
+
+
+async def _query_over_udp(host: str, port: int, message: bytes) -> bytes:
+    """Send a DNS message over UDP and return the reply, or raise `OSError`."""
     loop = asyncio.get_running_loop()
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as sock:
         sock.setblocking(False)
         sock.connect((host, port))
-        await loop.sock_sendall(sock, wire)
+        await loop.sock_sendall(sock, message)
         data = b""
-        while data[:2] != wire[:2]:  # replies with another id are ignored: they may be forged
+        while data[:2] != message[:2]:  # replies with another id are ignored: they may be forged
             data = await loop.sock_recv(sock, UDP_BYTES_MAX)
-    reply = parse_reply(data, name, kind, query_id)
-    if reply.truncated:
-        reply = parse_reply(await _query_over_tcp(host, port, wire), name, kind, query_id)
-        if reply.truncated:
-            raise UnusableReply("it is truncated over TCP, too")
-    return replace(reply, resolver=(host, port))
+    return data
 
 
 async def _query_over_tcp(host: str, port: int, message: bytes) -> bytes:

@@ -1,6 +1,6 @@
 """Encodes queries to a resolver, and parses the records in its replies.
 
-This is for names that gslb itself looks up (control/balancing/servers/discovery.py). The authoritative server
+This is for names that gslb itself looks up (control/balancing/servers/dns_lookup.py). The authoritative server
 is in edge/dns/.
 """
 
@@ -14,7 +14,7 @@ from dnslib import EDNS0, QTYPE, RCODE, RR, SRV, DNSLabel, DNSRecord
 from gslb.common.resolver.dns_message import MalformedMessage, data_text, parse_message
 
 CHAIN_MAX = 8  # CNAMEs from a name to its records
-RECORDS_MAX = 1000
+NAMESERVERS_MAX = 1000
 PAYLOAD_BYTES = 1232
 # Queries for these types ask for signatures, too.
 SIGNED_TYPES = frozenset({"DNSKEY", "SOA"})
@@ -45,6 +45,7 @@ class DnsReply:
         records: The data of the DS or DNSKEY records.
         signers: The key tags of the signatures of the records. They aren't verified.
         nameservers: The targets of the NS records, in an answer or a referral.
+        name: The name in the query.
         resolver: The address and port of its sender.
     """
 
@@ -59,7 +60,9 @@ class DnsReply:
     signers: frozenset[int] = frozenset()
     nameservers: frozenset[str] = frozenset()
     is_authoritative: bool = field(default=False, compare=False)
+    name: str = field(default="", compare=False)
     resolver: tuple[str, int] = field(default=("", 0), compare=False)
+    is_over_tcp: bool = field(default=False, compare=False)
 
 
 class UnusableReply(ValueError):
@@ -103,7 +106,7 @@ def _build_reply(message: DNSRecord, name: str, kind: str) -> DnsReply:
     while len(owners) <= CHAIN_MAX and (aliases := answer.get((owners[-1], "CNAME"))):
         ttls.append(aliases[0].ttl)
         owners.append(_name_text(aliases[0].rdata.label))
-    matching = answer.get((owners[-1], kind), [])[:RECORDS_MAX]
+    matching = answer.get((owners[-1], kind), [])
     ttls += [record.ttl for record in matching]
 
     data = [record.rdata for record in matching]
@@ -111,7 +114,7 @@ def _build_reply(message: DNSRecord, name: str, kind: str) -> DnsReply:
     return DnsReply(
         addresses=tuple(map(data_text, matching)) if kind in {"A", "AAAA"} else (),
         targets=_targets(data) if kind == "SRV" else (),
-        glue=_glue(message.ar[:RECORDS_MAX]),
+        glue=_glue(message.ar),
         ttl_s=min(ttls) if matching else _negative_ttl(message.auth),
         aliases=tuple(owners[1:]),
         texts=tuple(txt.data[0].decode("latin-1") for txt in data) if kind == "TXT" else (),
@@ -139,7 +142,7 @@ def _targets(data: Iterable[SRV]) -> tuple[DnsTarget, ...]:
 
 def _nameservers(message: DNSRecord, name: str) -> frozenset[str]:
     records = _record_sets([*message.rr, *message.auth]).get((name, "NS"), [])
-    hosts = (_name_text(record.rdata.label) for record in records[:RECORDS_MAX])
+    hosts = (_name_text(record.rdata.label) for record in records[:NAMESERVERS_MAX])
     return frozenset(filter(_is_host, hosts))
 
 

@@ -312,6 +312,9 @@ class RulesSection(Section):
     discovery_failing: AlertRule = _row(
         AlertRule(for_s=300.0), "the discovery of a pool's servers keeps failing"
     )
+    discovery_rotating: AlertRule = _row(
+        AlertRule(for_s=300.0), "each DNS answer for a pool has another part of its servers"
+    )
     load_reports_missing: AlertRule = _row(
         AlertRule(for_s=300.0),
         "a pool with the algorithm `resource` serves requests, but fewer than two servers report a load",

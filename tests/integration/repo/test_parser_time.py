@@ -16,7 +16,8 @@ from types import FrameType
 
 import pytest
 
-from gslb.common.resolver.dns_query import RECORDS_MAX, DnsTarget
+from gslb.common.resolver.client import NoReply
+from gslb.common.resolver.dns_query import DnsTarget
 from gslb.control.balancing.servers.dns_records import servers_at_targets
 from gslb.health.check import BODY_MAX_BYTES
 from gslb.health.checks.grpc import GrpcCheck
@@ -209,7 +210,7 @@ def test_views_of_regions_are_compared_in_linear_time() -> None:
 
 
 @pytest.mark.timed
-def test_targets_with_many_addresses_become_few_servers() -> None:
+def test_targets_with_many_addresses_are_refused_early() -> None:
     """Each of a reply's SRV records may lead to all of its addresses."""
 
     def make(size: int) -> tuple[list[DnsTarget], dict[str, list[str]]]:
@@ -217,7 +218,11 @@ def test_targets_with_many_addresses_become_few_servers() -> None:
             "a": [f"192.0.2.{last}" for last in range(size)]
         }
 
-    assert not grows_too_fast(make, lambda reply: servers_at_targets(*reply), RECORDS_MAX // 8)
+    def refuse(reply: tuple[list[DnsTarget], dict[str, list[str]]]) -> None:
+        with pytest.raises(NoReply, match="more than 10,000 servers"):
+            servers_at_targets(*reply)
+
+    assert not grows_too_fast(make, refuse, 256)
 
 
 # Whether the table is complete

@@ -10,17 +10,18 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, json_fields, to_json
-from gslb.common.resolver.client import NoReply, lookup, search, search_names, system_resolvers
+from gslb.common.resolver.client import NoReply
 from gslb.common.tasks import keep_running
 from gslb.common.text import counted, quoted
-from gslb.control.balancing.servers.dns_records import servers_at_addresses, servers_at_targets
+from gslb.control.balancing.servers.dns_lookup import DnsLookup
 from gslb.control.balancing.servers.endpoint_slices import PODS_MAX, servers_at_pods
 from gslb.control.balancing.servers.responses import DiscoveryStatus, PoolDiscovery
+from gslb.control.balancing.servers.rotation import Rotation
 from gslb.control.plans.component import Plans
 from gslb.errors import KubernetesError
 from gslb.kubernetes.client import KubernetesClient
@@ -36,7 +37,6 @@ INTERVAL_MIN_S = 1.0
 INTERVAL_MAX_S = 300.0
 RETRY_S = 5.0  # the delay after a failed lookup
 FAILING_MIN_S = 30.0  # shorter failures are no problem, as while a Docker service is replaced
-TARGETS_MAX = 100  # targets of one SRV name
 PLAN_INTERVAL_S = 0.25  # changes of pods within this time lead to one Plan
 
 log = logging.getLogger("gslb.discovery")
@@ -55,6 +55,7 @@ class DiscoveredPool:
         was_resolved: Whether any lookup has succeeded.
         problem: Why the last lookup has failed; "" if it has succeeded.
         failing_since: When the current series of failures began.
+        rotation: Whether the DNS answers each hold another part of the pool.
         task: The task that repeats the lookup.
     """
 
@@ -64,6 +65,7 @@ class DiscoveredPool:
     was_resolved: bool = False
     problem: str = "not resolved yet"
     failing_since: float | None = None
+    rotation: Rotation = field(default_factory=Rotation)
     task: asyncio.Task[None] | None = None
 
 
@@ -137,18 +139,21 @@ class ServerDiscovery(Component):
         self, pool: str, rule: Discovery, discovered: DiscoveredPool
     ) -> None:
         """Resolve the name of one pool whenever its TTL expires, and publish any change."""
+        lookup = DnsLookup(rule)
         while True:
             servers = discovered.servers
             problem = ""
             delay_s = RETRY_S
             try:
-                resolved, ttl_s = await resolve(rule)
+                resolved, ttl_s = await lookup.servers()
             except NoReply as error:
                 problem = f"{rule.name} can't be resolved: {error}"
             else:
                 delay_s = min(max(ttl_s, INTERVAL_MIN_S), INTERVAL_MAX_S)
                 if resolved:
                     servers = resolved
+                    ids = frozenset(server.id for server in servers)
+                    discovered.rotation.observe(ids, time.monotonic())
                     discovered.ttl_s = ttl_s
                     discovered.was_resolved = True
                 else:
@@ -257,6 +262,17 @@ class ServerDiscovery(Component):
                     (quoted(pool.problem), f"it keeps {counted(len(pool.servers), 'server')}"),
                     since=since,
                 )
+            elif pool.rotation.since is not None:
+                yield Problem(
+                    "discovery_rotating",
+                    Subject(region=self._context.region, pool=name),
+                    f"The DNS answers for pool {name} keep rotating at {{nodes}}",
+                    (
+                        f"the last one has {len(pool.servers)} of {pool.rotation.seen_count} servers",
+                        "sticky sessions move with each answer",
+                    ),
+                    since=pool.rotation.since,
+                )
 
     def describe(self) -> DiscoveryStatus:
         pools = {
@@ -304,20 +320,4 @@ async def resolve(rule: Discovery) -> tuple[tuple[Server, ...], float]:
     """
     if rule.kubernetes:
         return await _list_pods(rule), 0.0
-    resolvers = list(rule.resolvers) or system_resolvers()
-    names = [rule.name] if rule.resolvers else search_names(rule.name)
-    reply = await search(resolvers, names, rule.kind)
-    if rule.kind != "SRV":
-        return servers_at_addresses(reply.addresses, rule.port), reply.ttl_s
-    addresses: dict[str, tuple[str, ...]] = {}
-    ttl_s = reply.ttl_s
-    for host in list(dict.fromkeys(target.host for target in reply.targets))[:TARGETS_MAX]:
-        if host in reply.glue:
-            addresses[host] = reply.glue[host]
-            continue
-        for kind in ("A", "AAAA"):
-            host_reply = await lookup(resolvers, host, kind)
-            if host_reply.addresses:
-                addresses[host] = (*addresses.get(host, ()), *host_reply.addresses)
-                ttl_s = min(ttl_s, host_reply.ttl_s)
-    return servers_at_targets(reply.targets, addresses), ttl_s
+    return await DnsLookup(rule).servers()

@@ -9,18 +9,20 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from gslb.common.resolver.client import NoReply
 from gslb.common.resolver.dns_query import DnsTarget
 from gslb.model import Server
 from gslb.model.units import host_port
 
-SERVERS_MAX = 1000  # servers of one name
+# Of one name. A DNS message holds 4,094 addresses, or about 3,000 targets with two addresses each.
+SERVERS_MAX = 10_000
 PRIORITY_MAX = 100
 WEIGHT_MAX = 10_000
 
 
 def servers_at_addresses(addresses: Iterable[str], port: int) -> tuple[Server, ...]:
     """Return the servers for the A or AAAA records of a name."""
-    unique = sorted(set(addresses))[:SERVERS_MAX]
+    unique = sorted(set(addresses))
     return tuple(Server(host_port(host, port), host, port) for host in unique)
 
 
@@ -35,6 +37,9 @@ def servers_at_targets(
     Args:
         targets: The SRV records.
         addresses: The IP addresses of each target, by host name.
+
+    Raises:
+        NoReply: If there are more than SERVERS_MAX servers, which makes the reply unusable.
     """
     priorities = sorted({target.priority for target in targets})
     ranks = {priority: min(rank, PRIORITY_MAX) for rank, priority in enumerate(priorities)}
@@ -45,12 +50,12 @@ def servers_at_targets(
         unique_targets.setdefault((target.host, target.port), target)
     servers: dict[str, Server] = {}
     for target in unique_targets.values():
-        if len(servers) >= SERVERS_MAX:
-            break
         weight = min(max(1, target.weight * (10 if has_mixed_weights else 1)), WEIGHT_MAX)
         for host in sorted(addresses.get(target.host, ())):
             name = host_port(host, target.port)
             servers.setdefault(
                 name, Server(name, host, target.port, weight, priority=ranks[target.priority])
             )
-    return tuple(servers.values())[:SERVERS_MAX]
+        if len(servers) > SERVERS_MAX:
+            raise NoReply(f"its records lead to more than {SERVERS_MAX:,} servers")
+    return tuple(servers.values())

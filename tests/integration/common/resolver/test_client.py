@@ -6,7 +6,7 @@ from pydantic import TypeAdapter
 
 from gslb.common.resolver import client as resolver
 from gslb.common.resolver.client import NoReply, lookup, search, search_names, system_resolvers
-from gslb.control.balancing.servers import discovery
+from gslb.control.balancing.servers import dns_lookup
 from gslb.control.balancing.servers.discovery import resolve
 from gslb.model import Discovery
 from gslb.model.types import SearchName
@@ -122,7 +122,7 @@ def test_search_domains_follow_resolv_conf(resolv_conf, text, name, expected):
 
 async def test_discovery_searches_only_with_the_systems_resolvers(names, resolv_conf, monkeypatch):
     resolv_conf.write_text("search example.org example.com example.net")
-    monkeypatch.setattr(discovery, "system_resolvers", lambda: at(names))  # not on port 53
+    monkeypatch.setattr(dns_lookup, "system_resolvers", lambda: at(names))  # not on port 53
     names.records[NAME, "A"] = 60, ["192.0.2.1"]
     names.records["app.example.net", "A"] = 60, ["192.0.2.2"]
     for name in ("app", f"{NAME}."):

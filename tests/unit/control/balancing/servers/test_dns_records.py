@@ -1,5 +1,8 @@
 """What answers of the DNS make of a pool."""
 
+import pytest
+
+from gslb.common.resolver.client import NoReply
 from gslb.common.resolver.dns_query import DnsTarget
 from gslb.control.balancing.servers.dns_records import (
     SERVERS_MAX,
@@ -8,14 +11,18 @@ from gslb.control.balancing.servers.dns_records import (
 )
 
 
-def test_addresses_become_sorted_unique_and_bounded_servers():
+def test_addresses_become_sorted_and_unique_servers():
     servers = servers_at_addresses(["192.0.2.2", "2001:db8::1", "192.0.2.1", "192.0.2.2"], 80)
     assert [server.id for server in servers] == ["192.0.2.1:80", "192.0.2.2:80", "[2001:db8::1]:80"]
     assert servers == servers_at_addresses(["2001:db8::1", "192.0.2.1", "192.0.2.2"], 80)
-    assert (
-        len(servers_at_addresses([f"10.0.{n // 256}.{n % 256}" for n in range(5000)], 80))
-        == SERVERS_MAX
-    )
+
+
+def test_more_servers_than_the_limit_are_refused_and_not_cut():
+    targets = [DnsTarget("a", port, 0, 0) for port in range(1, SERVERS_MAX + 2)]
+    addresses = {"a": ("192.0.2.1",)}
+    assert len(servers_at_targets(targets[1:], addresses)) == SERVERS_MAX
+    with pytest.raises(NoReply, match="more than 10,000 servers"):
+        servers_at_targets(targets, addresses)
 
 
 def test_priorities_keep_their_order_and_weights_their_shares():
