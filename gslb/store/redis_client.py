@@ -114,7 +114,7 @@ class RedisEndpoint:
         Every failure leads to this. After a failover, the former master may keep its connections
         open, and the error with which it then answers differs between providers.
         """
-        self._connector.generation += 1
+        self._connector.reconnect()
 
     async def _with_timeout(self, exchange: Awaitable[T]) -> T:
         """Await an exchange, with a timeout for this Redis's distance. Raises StoreUnavailable."""

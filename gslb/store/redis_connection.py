@@ -5,6 +5,10 @@ differ only in how that server is found, and each new connection finds it again.
 
 redis-py's clients for Sentinel and Cluster aren't used. They build their own TLS contexts, and
 without their socket timeouts (see `_Connection`), they never get past a host that is frozen.
+
+Sentinels are used as in the "Sentinel client spec" (redis.io/docs/latest/develop/reference/
+sentinel-clients), except for its ROLE command, which the documented ACL doesn't allow. A replica
+refuses the first write instead, and then the next Sentinel is asked.
 """
 
 from __future__ import annotations
@@ -59,6 +63,9 @@ class RedisConnector:
         self._slot = key_slot(key_prefix.encode())
         # A Cluster's nodes for that slot. They can still be asked if the URL's only host has died.
         self._shard: list[tuple[str, int]] = []
+        self._master: tuple[str, int] | None = None
+        self._asked = 0  # the position of the host that was last asked for it
+        self._has_failed = False  # since then
         pool = ConnectionPool(
             _Connection,
             CONNECTIONS_MAX,
@@ -71,23 +78,35 @@ class RedisConnector:
         )
         self.client = Redis.from_pool(pool)
 
+    def reconnect(self) -> None:
+        """Replace all connections after a failure."""
+        self.generation += 1
+        self._has_failed = True
+
     async def _open_master(self) -> _Streams:
         url = self._url
         if url.socket:
             return await asyncio.open_unix_connection(url.socket)
         if url.kind == "single":
             return await self._open(*url.hosts[0])
-        return await self._open_announced(*await self._discover())
+        master = await self._discover()
+        if self._master not in {None, master}:
+            self.generation += 1  # the former master may still accept writes
+        self._master = master
+        return await self._open_announced(*master)
 
     # Discovery
 
     async def _discover(self) -> tuple[str, int]:
         """Return the master's address according to the first host that knows it."""
         hosts = list(dict.fromkeys([*self._url.hosts, *self._shard]))
-        # After a failure, another host is asked first, because this one's view may be outdated.
-        first = self.generation % len(hosts)
+        # The host that has answered is asked first. After a failure, its view may be outdated.
+        first = self._asked + self._has_failed
+        self._has_failed = False
         errors: list[Exception] = []
-        for host, port in hosts[first:] + hosts[:first]:
+        for position in range(first, first + len(hosts)):
+            self._asked = position % len(hosts)
+            host, port = hosts[self._asked]
             try:
                 async with TimeLimit(HANDSHAKE_TIMEOUT_S):
                     if self._url.kind == "sentinel":
@@ -185,7 +204,11 @@ class RedisConnector:
 
 
 class _Connection(Connection):
-    """Speaks the protocol of Redis over the streams that a RedisConnector opens."""
+    """Speaks the protocol of Redis over the streams that a RedisConnector opens.
+
+    `_connect`, `_host_error`, `_reader` and `_writer` are what redis-py's own subclasses of
+    `AbstractConnection` provide. They are private, so pyproject.toml allows only one minor version.
+    """
 
     def __init__(
         self,

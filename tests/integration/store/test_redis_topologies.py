@@ -229,6 +229,27 @@ async def test_a_frozen_or_outdated_sentinel_is_passed_over(servers, monkeypatch
 
 
 @pytest.mark.needs("redis-cli", "redis-server")
+async def test_new_connections_ask_the_sentinel_that_answered_and_take_the_others_along(servers):
+    old, new = (servers.start(name, free_port()) for name in ("old", "new"))
+    useless = servers.start("useless", free_port(), sentinel=True)
+    sentinel = servers.start(
+        "sentinel", free_port(), f"sentinel monitor m 127.0.0.1 {old} 2", sentinel=True
+    )
+    store = patient_store(f"redis+sentinel://127.0.0.1:{useless},127.0.0.1:{sentinel}/m")
+    await until_it_works(store, itertools.count(1))
+
+    # The old master stays writable, as when the Sentinels can't reach it.
+    servers.ask(sentinel, "sentinel", "remove", "m")
+    servers.ask(sentinel, "sentinel", "monitor", "m", "127.0.0.1", str(new), "2")
+    servers.ask(useless, "sentinel", "monitor", "m", "127.0.0.1", str(old), "2")
+    await asyncio.gather(exchange(store, 100), exchange(store, 100))  # opens a second connection
+    servers.ask(old, "flushall")
+    await asyncio.gather(exchange(store, 101), exchange(store, 101))
+    assert servers.ask(old, "dbsize") == "0"
+    await store.close()
+
+
+@pytest.mark.needs("redis-cli", "redis-server")
 async def test_an_acl_user_follows_a_cluster_whose_only_configured_node_dies(servers):
     bus = free_port()
     lines = "cluster-enabled yes", "repl-diskless-sync-delay 0", "repl-ping-replica-period 1", ACL
