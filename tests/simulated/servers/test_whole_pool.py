@@ -93,6 +93,12 @@ def test_without_tcp_for_long_the_cut_answers_are_used_and_reported(cluster, res
     cluster.until(lambda: ROTATING not in cluster.problems("dublin"), within_s=70, poll_s=5)
 
 
+def test_an_empty_answer_over_tcp_does_not_hide_the_one_over_udp(cluster, resolver):
+    resolver.records_max["tcp"] = 0
+    start_without_edge(cluster)
+    assert_stays(cluster, SERVERS, 3)
+
+
 def test_answers_that_also_rotate_over_tcp_are_reported(cluster, resolver):
     resolver.records_max = {"udp": 4, "tcp": 4}
     start_without_edge(cluster)

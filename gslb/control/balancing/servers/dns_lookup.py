@@ -101,7 +101,8 @@ class DnsLookup:
             raise
         self._tcp_failing_since = None
         self._is_udp_incomplete = _record_count(reply) < _record_count(complete)
-        return complete
+        # A forwarder may send TCP to another server, which doesn't know the name.
+        return complete if _record_count(complete) else reply
 
     def _note_tcp_failure(self) -> None:
         if self._tcp_failing_since is None:
