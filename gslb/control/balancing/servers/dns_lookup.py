@@ -130,10 +130,8 @@ async def _target_addresses(
                     addresses[host] = (*addresses.get(host, ()), *found.addresses)
                     ttls.append(found.ttl_s)
 
-    tasks = [asyncio.create_task(look_up_hosts()) for _ in hosts[:PARALLEL_LOOKUPS]]
     try:
-        await asyncio.gather(*tasks)
+        await asyncio.gather(*(look_up_hosts() for _ in hosts[:PARALLEL_LOOKUPS]))
     finally:
-        for task in tasks:
-            task.cancel()
+        hosts.clear()  # after a failure, the other lookups end with their current host
     return addresses, min(ttls)
