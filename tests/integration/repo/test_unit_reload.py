@@ -37,6 +37,7 @@ def test_it_finds_credentials_that_only_the_main_process_has_mounted(tmp_path):
         for old, new in {
             "%i": "west",
             "%n": NAME,
+            "%t": "/run",
             "${MAINPID}": str(process.pid),
             "/opt/gslb/bin/gslb": str(Path(sys.executable).with_name("gslb")),
             "/etc/gslb": str(tmp_path),
