@@ -11,7 +11,9 @@ import contextlib
 import json
 import os
 import sys
+import time
 from base64 import b64encode
+from email.utils import parsedate_to_datetime
 from pathlib import Path
 from urllib.parse import unquote_to_bytes, urlsplit
 
@@ -27,7 +29,7 @@ from gslb.model import Hook
 
 REPLY_MAX_BYTES = 1 << 20
 REASON_MAX_CHARACTERS = 500  # a hook's own error message is truncated to this length
-RETRY_AFTER_MAX_S = 60.0
+RETRY_AFTER_MAX_S = 3600.0
 
 
 class HookFailed(GslbError):
@@ -35,11 +37,13 @@ class HookFailed(GslbError):
 
     Attributes:
         retry_after_s: The delay that it requested with Retry-After; 0 if none.
+        status: The HTTP status of its response; 0 if there was none.
     """
 
-    def __init__(self, text: str, *, retry_after_s: float = 0.0) -> None:
+    def __init__(self, text: str, *, retry_after_s: float = 0.0, status: int = 0) -> None:
         super().__init__(text)
         self.retry_after_s = retry_after_s
+        self.status = status
 
 
 async def call(
@@ -117,11 +121,8 @@ async def _post_webhook(hook: Hook, body: bytes) -> bytes:
                 content += chunk
             if reply.status // 100 != 2:
                 text = f"HTTP status {reply.status} {_excerpt(content)}".rstrip()
-                retry_after = reply.headers.get("Retry-After", "")
-                retry_after_s = 0.0
-                if retry_after.isascii() and retry_after.isdigit():
-                    retry_after_s = min(float(retry_after), RETRY_AFTER_MAX_S)
-                raise HookFailed(text, retry_after_s=retry_after_s)
+                delay_s = _retry_after_s(reply.headers.get("Retry-After", ""))
+                raise HookFailed(text, retry_after_s=delay_s, status=reply.status)
             return content
     except aiohttp.ClientHttpProxyError as error:
         remedy = "check HTTPS_PROXY, or add the host to NO_PROXY"
@@ -136,6 +137,18 @@ async def _post_webhook(hook: Hook, body: bytes) -> bytes:
     except (aiohttp.ClientError, OSError) as error:
         reason = str(error) or type(error).__name__
         raise HookFailed(f"no response: {reason}") from error
+
+
+def _retry_after_s(value: str) -> float:
+    """Return the delay in a Retry-After field (RFC 9110 §10.2.3); 0 if it is invalid."""
+    try:
+        is_number = value.isdigit()
+        delay_s = (
+            float(value) if is_number else parsedate_to_datetime(value).timestamp() - time.time()
+        )
+    except (ValueError, OverflowError):
+        return 0.0
+    return min(max(0.0, delay_s), RETRY_AFTER_MAX_S)
 
 
 async def _run_command(hook: Hook, body: bytes, folder: Path) -> bytes:

@@ -70,6 +70,7 @@ PACKAGES = {  # Debian's package for each program
     "nsupdate": "bind9-dnsutils",
     "openssl": "openssl",
     "pebble": "pebble",
+    "postfix": "postfix",
     "prometheus-alertmanager": "prometheus-alertmanager",
     "promtool": "prometheus",
     "ps": "procps",

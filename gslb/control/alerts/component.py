@@ -108,6 +108,7 @@ class AlertManager(Component):
         self._ended: dict[str, AlertEvent] = {}
         self._receivers: dict[str, AlertReceiver] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._has_unsaved_attempts = False
         self._ticks = 0
         self._ticked_at = -math.inf
         self._resumed_at = 0.0
@@ -121,7 +122,7 @@ class AlertManager(Component):
         """Pass each part of the state file to its owner, which validates it."""
         self._alerts.restore(saved.get("alerts"), time.monotonic())
         self._silences.restore(saved.get("silences", ()), *self._context.clock.resume(saved))
-        self._deduplicator.restore(saved.get("sent"))
+        self._deduplicator.restore(saved.get("sent"), saved.get("unconfirmed", ()))
         self._problems.restore(saved.get("problems"), time.monotonic())
         ended = _SAVED_EVENTS.parse(saved.get("ended"))
         self._ended = {event.fingerprint: event for event in ended}
@@ -148,7 +149,7 @@ class AlertManager(Component):
         self._save()
 
     def tick(self, now: float) -> None:
-        """Update the alerts, log their changes, and queue the notifications that are due."""
+        """Update the alerts, log their changes, and offer the notifications that are due."""
         self._update_receivers()
         rules = alert_rules(self._plans.config)
         unix_s = self._context.unix_s()
@@ -200,8 +201,9 @@ class AlertManager(Component):
         if self._has_caught_up(now):
             self._notify(firing, rules, now, unix_s)
         self._ticks += 1
-        if events or self._ticks % SAVE_EVERY_TICKS == 0:
-            self._deduplicator.expire(now, unix_s)
+        if events or self._has_unsaved_attempts or self._ticks % SAVE_EVERY_TICKS == 0:
+            current = {event.fingerprint for event in (*firing, *events)}
+            self._deduplicator.expire(unix_s, current)
             self._save()
 
     def _has_caught_up(self, now: float) -> bool:
@@ -217,7 +219,7 @@ class AlertManager(Component):
         now: float,
         unix_s: float,
     ) -> None:
-        """Queue for each receiver the notifications that are due, and that no other node sends."""
+        """Offer each receiver the alerts that are due, and that no other node sends."""
         now_ms = self._context.now_ms()
         # If its problem is back, another node may be firing the alert that is only pending here.
         ended = [
@@ -240,13 +242,16 @@ class AlertManager(Component):
                     latest[event.fingerprint] = replace(event, level=level) if level else event
             forgets = receiver.is_alertmanager
             repeat_s = REMIND_S if forgets else self._plans.config.alerts.repeat
-            if due := self._deduplicator.due(
-                name, latest.values(), repeat_s, now, unix_s, needs_reminders=forgets
-            ):
-                receiver.enqueue(self._notification(due))
+            events = list(latest.values())
+            if receiver.settings.pagerduty is not None:
+                events = list(self._deduplicator.incidents(name, events))
+            due = self._deduplicator.due(
+                name, events, repeat_s, now, unix_s, needs_reminders=forgets
+            )
+            receiver.offer(due, events)
 
     def _update_receivers(self) -> None:
-        """Start and stop receivers as configured. Unchanged ones keep their queue."""
+        """Start and stop receivers as configured. Unchanged ones keep their backoff."""
         configured = self._plans.config.alerts.receivers
         for name, receiver in list(self._receivers.items()):
             if configured.get(name) != receiver.settings:
@@ -257,7 +262,8 @@ class AlertManager(Component):
                 folder = self._context.config_directory
                 receiver = AlertReceiver(name, settings, folder, partial(self._on_sent, name))
                 self._receivers[name] = receiver
-                self._tasks[name] = keep_running(f"receiver {name}", receiver.run)
+                run = partial(receiver.run, self._notification, partial(self._on_attempt, name))
+                self._tasks[name] = keep_running(f"receiver {name}", run)
 
     def _notification(self, events: Sequence[AlertEvent]) -> Notification:
         dashboard_url = self._plans.config.admin.url or ""
@@ -274,6 +280,10 @@ class AlertManager(Component):
         )
 
     # Reports between nodes
+
+    def _on_attempt(self, receiver: str, notification: Notification) -> None:
+        self._deduplicator.mark_attempted(receiver, notification.alerts, self._context.unix_s())
+        self._has_unsaved_attempts = True
 
     def _on_sent(self, receiver: str, notification: Notification) -> None:
         """Record that a receiver has accepted a notification."""
@@ -397,11 +407,13 @@ class AlertManager(Component):
         )
 
     def _save(self) -> None:
+        self._has_unsaved_attempts = False
         state = {
             "alerts": self._alerts.dump(time.monotonic()),
             "silences": self._silences.rows(),
             "ended": list(self._ended.values()),
             "sent": self._deduplicator.dump(),
+            "unconfirmed": self._deduplicator.dump_unconfirmed(),
             "problems": self._problems.dump(),
             "pools": self._pool_pages.dump(self._context.unix_s()),
         }

@@ -7,15 +7,19 @@ names. If the first node doesn't send it, the next one does STEP_S later, and so
 If reports don't arrive, every node sends eventually, because a duplicate alert is better than a
 lost one.
 
+A notification is due until a receiver has accepted it, or until its alert changes. An attempt
+without a confirmation may have arrived all the same, so the next change is sent, too: the end of a
+page that timed out, or a page that returns after its end timed out.
+
 Some tickets can be opened by a single request, so a stranger could send them as often as they end.
 Each receiver gets these at most once a day for each rule, whatever their subject. The time of the
 last one is recorded under the rule's name, and is shared and saved like any other notification.
+The subject that has waited longest gets the day's ticket, and one that was never sent comes first.
 """
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from typing import Final
@@ -37,11 +41,11 @@ STEP_S = 3.0
 # If the store is lost, all nodes detect it, but no reports arrive. So they wait longer for each
 # other.
 WITHOUT_STORE_STEP_S = 600.0
-RETRY_S = 600.0  # the time until this node resends a notification that has failed
 DAY_S = 86_400.0
 SENT_RETENTION_S = 3 * DAY_S  # longer than `alerts.repeat`
 LATE_S = 10.0  # a notification may arrive this long after the end of its problem
 RESOLVED: Final = "resolved"
+ESCALATED = "-page"  # follows the fingerprint in the key of a page that began as a ticket
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +69,8 @@ class AlertDeduplicator:
         self._sent: dict[str, _Sent] = {}  # by receiver and fingerprint, oldest first
         # By receiver: the notifications that it lacks, and since when.
         self._waiting: dict[str, dict[str, float]] = {}
-        self._tried: dict[str, float] = {}  # this node's attempts that aren't confirmed yet
+        # This node's last attempt for each key of `_sent`, until any node has a success.
+        self._unconfirmed: dict[str, SentNotification] = {}
         # The results of `report` since the last change, by whether this node is the first.
         self._reports: dict[bool, list[SentNotification]] = {}
 
@@ -79,6 +84,7 @@ class AlertDeduplicator:
         if previous is None or previous.at_s < sent.at_s:
             self._sent.pop(key, None)
             self._sent[key] = sent
+            self._unconfirmed.pop(key, None)
             self._reports.clear()
             # A reload may have given other nodes their first receiver already.
             if len(self._sent) > SENT_MAX * max(1, len(self._receivers())):
@@ -115,7 +121,7 @@ class AlertDeduplicator:
         *,
         needs_reminders: bool = False,
     ) -> list[AlertEvent]:
-        """Return the events that this node must send to a receiver now.
+        """Return the events that this node must send to a receiver now, or is still sending.
 
         Args:
             receiver: The name of the receiver.
@@ -131,39 +137,87 @@ class AlertDeduplicator:
         was_waiting = self._waiting.get(receiver, {})
         waiting: dict[str, float] = {}
         due = []
-        for event in events:
+        # In this order, the first subject of a daily ticket is the one that has waited longest.
+        daily_first = partial(self._daily_order, receiver)
+        for event in sorted(events, key=daily_first):
             key = f"{receiver} {event.fingerprint}"
             state = _notified_state(event)
             last = self._sent.get(key)
-            if not _needs_notification(event, last, repeat_s, unix_s):
+            attempt = self._unconfirmed.get(key)
+            # The receiver may have got the opposite of this event.
+            is_in_doubt = attempt is not None and (attempt.state == RESOLVED) != (state == RESOLVED)
+            must_correct = is_in_doubt and not event.repeated
+            is_retry = attempt is not None and attempt.state == state
+            if not (must_correct or is_retry or _needs_notification(event, last, repeat_s, unix_s)):
                 continue
-            is_reminder = last is not None and last.state == state
+            is_reminder = last is not None and last.state == state and not must_correct
             daily_key = None if is_reminder and needs_reminders else _daily_key(receiver, event)
-            if daily_key and self._was_sent_today(daily_key, unix_s):
-                continue
-            # Subjects that share a daily ticket share its attempt, so only one of them is sent.
             notification = f"{daily_key or key} {state}"
-            since = was_waiting.get(notification, now)
-            waiting[notification] = since
+            if daily_key and (notification in waiting or self._was_sent_today(daily_key, unix_s)):
+                continue
+            since = waiting[notification] = was_waiting.get(notification, now)
             is_store_lost = event.rule == "store_unreachable" and state != RESOLVED
-            tried_at = self._tried.get(notification, -math.inf)
-            if now - since >= wait_s(is_store_lost) and now - tried_at >= RETRY_S:
-                self._tried[notification] = now
+            if now - since >= wait_s(is_store_lost):
                 due.append(replace(event, repeated=is_reminder))
         self._waiting[receiver] = waiting
         return due
+
+    def _daily_order(self, receiver: str, event: AlertEvent) -> tuple[bool, float]:
+        """Sort daily tickets: news before reminders, each by when it was last sent."""
+        last = self._sent.get(f"{receiver} {event.fingerprint}")
+        if last is None or not _daily_key(receiver, event):
+            return False, 0.0
+        return last.state != RESOLVED, last.at_s
+
+    def incidents(self, receiver: str, events: Iterable[AlertEvent]) -> Iterator[AlertEvent]:
+        """Return the events for PagerDuty, each with the key of its incident as the fingerprint.
+
+        An acknowledged incident notifies nobody of further triggers (Events API v2, "Event Action
+        Behavior"). So a ticket that becomes a page opens a second incident, and both are resolved.
+        """
+        for event in events:
+            second = replace(event, fingerprint=event.fingerprint + ESCALATED)
+            if event.status == "resolved":
+                yield from (event, second)
+            elif event.level == "page" and (
+                "ticket" in self._possible_states(receiver, event.fingerprint)
+                or "page" in self._possible_states(receiver, second.fingerprint)
+            ):
+                yield second
+            else:
+                yield event
+
+    def _possible_states(self, receiver: str, *fingerprints: str) -> set[NotifiedState]:
+        """Return the states that a receiver has, or may have, for these alerts."""
+        keys = [f"{receiver} {fingerprint}" for fingerprint in fingerprints]
+        confirmed = {self._sent[key].state for key in keys if key in self._sent}
+        return confirmed | {
+            self._unconfirmed[key].state for key in keys if key in self._unconfirmed
+        }
 
     def _was_sent_today(self, daily_key: str, unix_s: float) -> bool:
         last = self._sent.get(daily_key)
         # A time far in the future is from a wrong clock, and must not hold tickets back until then.
         return last is not None and abs(unix_s - last.at_s) < DAY_S
 
+    def mark_attempted(self, receiver: str, alerts: Iterable[AlertEvent], unix_s: float) -> None:
+        """Record that a receiver may get these `alerts`, even if it never confirms them."""
+        for alert in alerts:
+            key = f"{receiver} {alert.fingerprint}"
+            self._unconfirmed.pop(key, None)
+            self._unconfirmed[key] = SentNotification(key, _notified_state(alert), unix_s)
+            if len(self._unconfirmed) > SENT_MAX * max(1, len(self._receivers())):
+                del self._unconfirmed[next(iter(self._unconfirmed))]
+
     def mark_sent(self, receiver: str, alerts: Iterable[AlertEvent], unix_s: float) -> None:
         """Record that a receiver has accepted the `alerts` of a notification."""
         for alert in alerts:
+            key = f"{receiver} {alert.fingerprint}"
             state = _notified_state(alert)
-            self._record_own(f"{receiver} {alert.fingerprint}", state, unix_s)
-            if daily_key := _daily_key(receiver, alert):
+            # The reminders that only keep a ticket open in Alertmanager don't use up the day.
+            keeps_open = alert.repeated and self._was_sent_today(key, unix_s)
+            self._record_own(key, state, unix_s)
+            if not keeps_open and (daily_key := _daily_key(receiver, alert)):
                 self._record_own(daily_key, state, unix_s)
 
     def _record_own(self, key: str, state: NotifiedState, unix_s: float) -> None:
@@ -171,32 +225,41 @@ class AlertDeduplicator:
         # The clocks of nodes differ slightly.
         at_s = max(unix_s, last.at_s + 0.001) if last else unix_s
         self._record(key, _Sent(state, round(at_s, 3), own=True))
-        self._tried.pop(f"{key} {state}", None)
 
     def has_delivered_since(self, receiver: str, unix_s: float) -> bool:
-        """Return whether a receiver has accepted a notification from any node since this time."""
+        """Return whether a receiver has accepted a notification from another node since this time."""
         prefix = f"{receiver} "
         return any(
-            sent.at_s >= unix_s and key.startswith(prefix) for key, sent in self._sent.items()
+            sent.at_s >= unix_s and not sent.own and key.startswith(prefix)
+            for key, sent in self._sent.items()
         )
 
     def has_page(self, receiver: str, event: AlertEvent) -> bool:
-        """Return whether a receiver's last notification about an alert was a page."""
-        last = self._sent.get(f"{receiver} {event.fingerprint}")
-        return last is not None and last.state == "page"
+        """Return whether a receiver may consider an alert to be a page that is firing."""
+        fingerprint = event.fingerprint
+        return "page" in self._possible_states(receiver, fingerprint, fingerprint + ESCALATED)
 
     def awaits_resolution(self, event: AlertEvent) -> bool:
-        """Return whether a receiver still considers this alert to be firing."""
-        last = (self._sent.get(f"{name} {event.fingerprint}") for name in self._receivers())
-        return any(sent and sent.state != RESOLVED for sent in last)
+        """Return whether a receiver may still consider this alert to be firing."""
+        keys = event.fingerprint, event.fingerprint + ESCALATED
+        return any(self._possible_states(name, *keys) - {RESOLVED} for name in self._receivers())
 
     # Reports and persistence
 
-    def expire(self, now: float, unix_s: float) -> None:
-        """Forget old notifications and attempts, and what removed receivers were waiting for."""
-        expired_s = unix_s - SENT_RETENTION_S
-        self._sent = {key: sent for key, sent in self._sent.items() if sent.at_s >= expired_s}
-        self._tried = {key: at for key, at in self._tried.items() if now - at <= RETRY_S}
+    def expire(self, unix_s: float, current: Collection[str] = ()) -> None:
+        """Forget old notifications and attempts, and what removed receivers were waiting for.
+
+        Those about the `current` fingerprints stay, because their end has yet to be sent.
+        """
+
+        def is_kept(key: str, at_s: float) -> bool:
+            fingerprint = key.partition(" ")[2].removesuffix(ESCALATED)
+            return unix_s - at_s <= SENT_RETENTION_S or fingerprint in current
+
+        self._sent = {key: sent for key, sent in self._sent.items() if is_kept(key, sent.at_s)}
+        self._unconfirmed = {
+            key: row for key, row in self._unconfirmed.items() if is_kept(key, row.at_s)
+        }
         self._waiting = {name: self._waiting.get(name, {}) for name in self._receivers()}
         self._reports.clear()
 
@@ -218,10 +281,15 @@ class AlertDeduplicator:
         """Return all known notifications, for `restore` after a restart."""
         return [SentNotification(key, sent.state, sent.at_s) for key, sent in self._sent.items()]
 
-    def restore(self, rows: object) -> None:
-        """Restore the rows of `dump`. Invalid rows are skipped."""
+    def dump_unconfirmed(self) -> list[SentNotification]:
+        """Return the attempts that may have arrived, for `restore` after a restart."""
+        return list(self._unconfirmed.values())
+
+    def restore(self, rows: object, unconfirmed: object = ()) -> None:
+        """Restore the rows of `dump` and `dump_unconfirmed`. Invalid rows are skipped."""
         for row in NOTIFICATIONS.parse(rows):
             self._record(row.key, _Sent(row.state, row.at_s, own=True))
+        self._unconfirmed = {row.key: row for row in NOTIFICATIONS.parse(unconfirmed)}
 
 
 def _notified_state(event: AlertEvent) -> NotifiedState:

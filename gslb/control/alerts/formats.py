@@ -54,6 +54,8 @@ def slack(notification: Notification) -> JsonObject:
 def pagerduty(notification: Notification, key: str) -> list[JsonObject]:
     """Return the events for the Events API v2, which takes one alert at a time.
 
+    The fields and limits are those of "Send an Alert Event" in PagerDuty's developer documents.
+
     Args:
         notification: The notification.
         key: The integration key.
@@ -89,7 +91,7 @@ def alertmanager(notification: Notification) -> list[JsonObject]:
 
     A firing alert has no timestamps, so that Alertmanager uses its own clock: it refuses an alert
     that starts in its future, and a node with a wrong clock must get through, too. The alert ends
-    `resolve_timeout` after the last reminder.
+    `resolve_timeout` after the last reminder. See docs/alerts_api.md in Alertmanager's source.
     """
     return [
         {

@@ -136,9 +136,9 @@ class ReceiverCounters:
     """The notifications from this node to one receiver."""
 
     sent: int
-    failed: Annotated[int, doc("given up after three attempts")]
-    dropped: Annotated[int, doc("discarded because the queue was full")]
-    queued: int
+    failed: Annotated[int, doc("attempts that have failed")]
+    dropped: Annotated[int, doc("alerts that ended before the receiver had accepted them")]
+    queued: Annotated[int, doc("alerts that wait to be sent")]
     error: Annotated[str, doc("the error of the last attempt; empty if there was none")]
 
 

@@ -1,45 +1,56 @@
-"""Sends notifications of alerts to a receiver, with retries. formats.py has the formats."""
+"""Sends alerts to a receiver, and tries again after a failure. formats.py has the formats.
+
+There is no queue of messages. Once a second, the receiver is offered the alerts that are due, in
+their current state, and it sends one request at a time. So a retry is never outdated, an end can't
+overtake its page, and a dead receiver holds no more than the list of alerts.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import re
-import smtplib
 import time
-from base64 import b64encode
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import replace
-from email.message import EmailMessage
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from http import HTTPStatus
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 from gslb.common import json_documents
 from gslb.common.json_documents import JsonObject
+from gslb.common.logs import is_repeat
 from gslb.common.tasks import SerialExecutor
 from gslb.config.schema.alerts import EmailSection, ReceiverSection
-from gslb.control.alerts import formats
-from gslb.control.alerts.models import Notification, ReceiverCounters
+from gslb.control.alerts import formats, mail
+from gslb.control.alerts.models import AlertEvent, Notification, ReceiverCounters
 from gslb.control.hooks import HookFailed, call, split_credentials
-from gslb.http.tls.outbound import tls_context
 from gslb.model import Hook
-from gslb.model.units import split_host_port
 
-TIMEOUT_S = 10.0  # of one attempt
-QUEUE_MAX = 100  # waiting notifications; beyond it the oldest is dropped
-PAUSES_S = (1.0, 5.0)  # pauses before the second and the third try
+TIMEOUT_S = 10.0  # of one request or command
+# The pauses after failures in a row; the last one repeats. For two minutes, a pause and a timeout
+# add up to less than 30 s.
+PAUSES_S = (1.0, 3.0, 8.0, *[15.0] * 8, 30.0, 30.0, 60.0)
+# The same after refusals. A proxy may respond with 404 only while the receiver behind it restarts.
+REFUSED_PAUSES_S = (15.0, 15.0, 60.0, 60.0, 300.0)
+FAILURES_MAX = 3  # so many failures in a row are a problem
 SECRET_MIN = 6  # characters; a shorter secret could occur in any text, and isn't redacted
 
-_SMTP_AUTH_SUCCEEDED = 235
-
-Request = Callable[[], Awaitable[str]]  # returns a warning, or "" after a full success
+_Key = tuple[str, str, str]
 
 log = logging.getLogger("gslb.alerts")
 
 
 class AlertReceiver:
-    """One receiver with its queue and its counters."""
+    """One receiver with its backoff and its counters.
+
+    Args:
+        name: Its name in the configuration.
+        settings: Its section of the configuration.
+        folder: The working directory of a command.
+        on_sent: Called with each notification that the receiver has accepted.
+    """
 
     def __init__(
         self,
@@ -48,7 +59,6 @@ class AlertReceiver:
         folder: Path,
         on_sent: Callable[[Notification], None],
     ) -> None:
-        """`on_sent` is called with every notification that the receiver has accepted."""
         self.name = name
         self.settings = settings
         self._on_sent = on_sent
@@ -56,77 +66,173 @@ class AlertReceiver:
         self.failed = 0
         self.dropped = 0
         self.error = ""
-        self.failed_at: float | None = None  # when the last notification began, if it has failed
+        self.failed_at: float | None = None  # when the last attempt began, if that is a problem
         self.is_alertmanager = settings.alertmanager is not None
         self._folder = folder
         # A slow mail server would otherwise occupy the event loop's default threads.
         self._mailer = SerialExecutor("mail")
-        self._queue: asyncio.Queue[Notification] = asyncio.Queue(QUEUE_MAX)
+        self._offered = asyncio.Event()
+        self._due: list[AlertEvent] = []
+        # The due alerts that have failed: when each was refused, or -inf after another error.
+        self._tried: dict[_Key, float] = {}
+        self._failures = 0  # in a row
+        self._retry_at = -math.inf  # for the alerts in `_tried`
+        self._quiet_until = -math.inf  # for all alerts
+        # Alerts that were mailed, but not yet to these recipients.
+        self._deferred: dict[_Key, tuple[AlertEvent, tuple[str, ...]]] = {}
+        self._deferred_until = -math.inf
+        self._refused: mail.Refusals = {}  # the recipients whose last mail was refused
 
-    def enqueue(self, notification: Notification) -> None:
-        """Queue a notification, without waiting."""
-        if self._queue.full():
-            self._queue.get_nowait()
-            self.dropped += 1
-        self._queue.put_nowait(notification)
+    def offer(self, due: Sequence[AlertEvent], current: Iterable[AlertEvent] = ()) -> None:
+        """Replace the alerts to send, without waiting.
 
-    async def run(self) -> None:
-        """Send the queued notifications in order, until it is cancelled."""
+        Args:
+            due: The alerts that the receiver lacks.
+            current: All alerts that it should know. Only these are mailed to deferred recipients.
+        """
+        self._due = list(due)
+        ended = {alert.fingerprint for alert in due if alert.status == "resolved"}
+        self.dropped += sum(status == "firing" and one in ended for one, status, _ in self._tried)
+        self._tried = {key: self._tried[key] for key in map(_key, due) if key in self._tried}
+        if self._deferred:
+            keys = map(_key, current)
+            self._deferred = {key: self._deferred[key] for key in keys if key in self._deferred}
+        if not due:
+            self._failures = 0
+        if due or self._deferred:
+            self._offered.set()
+
+    async def run(
+        self,
+        compose: Callable[[Sequence[AlertEvent]], Notification],
+        on_attempt: Callable[[Notification], None],
+    ) -> None:
+        """Send the alerts that are offered, until it is cancelled.
+
+        Args:
+            compose: Returns the notification for some alerts.
+            on_attempt: Called with each notification that may reach the receiver.
+        """
         while True:
-            await self.deliver(await self._queue.get(), PAUSES_S)
+            await self._offered.wait()
+            self._offered.clear()
+            while alerts := self._next_alerts(time.monotonic()):
+                notification = compose(alerts)
+                on_attempt(notification)
+                await self._attempt(notification)
+            if self._deferred and time.monotonic() >= self._deferred_until:
+                _, recipients = next(iter(self._deferred.values()))
+                alerts = [one for one, lacking in self._deferred.values() if lacking == recipients]
+                await self._mail_deferred(compose(alerts), recipients)
 
-    async def deliver(self, notification: Notification, pauses_s: Sequence[float] = ()) -> str:
-        """Send a notification now, with a retry after each pause. Return the new `error`."""
+    def _next_alerts(self, now: float) -> list[AlertEvent]:
+        """Return the alerts for the next request: pages first, and refused ones last.
+
+        An alert that hasn't been tried skips the backoff, since the fault may be another alert's.
+        """
+        if now < self._quiet_until:
+            return []
+        alerts = [one for one in self._due if now >= self._retry_at or _key(one) not in self._tried]
+        alerts.sort(
+            key=lambda one: (
+                self._tried.get(_key(one), -math.inf),
+                (one.status, one.level) != ("firing", "page"),
+            )
+        )
+        return alerts if self.settings.pagerduty is None else alerts[:1]
+
+    async def _attempt(self, notification: Notification) -> None:
+        """Send alerts that are due, and schedule the next attempt if that fails."""
         began = time.monotonic()
-        for index, send in enumerate(self._requests(notification)):
-            if not await self._send_with_retries(send, pauses_s):
-                self.failed += 1
-                self.failed_at = began
-                log.error(
-                    "failed to notify receiver %s: %s",
-                    self.name,
-                    notification.subject,
-                    extra={"reason": self.error},
-                )
-                if index:  # PagerDuty has opened these incidents, and must learn of their end
-                    self._on_sent(replace(notification, alerts=notification.alerts[:index]))
-                break
+        error = await self._send(notification)
+        if error is None:
+            sent = {alert.fingerprint for alert in notification.alerts}
+            self._due = [alert for alert in self._due if alert.fingerprint not in sent]
+            self._tried = {key: at for key, at in self._tried.items() if key[0] not in sent}
+            self._on_sent(notification)
+            return
+        now = time.monotonic()
+        is_refusal = _is_refusal(error)
+        pauses_s = REFUSED_PAUSES_S if is_refusal else PAUSES_S
+        pause_s = pauses_s[min(self._failures, len(pauses_s) - 1)]
+        self._failures += 1
+        self._tried |= dict.fromkeys(
+            map(_key, notification.alerts), now if is_refusal else -math.inf
+        )
+        self._retry_at = now + pause_s
+        # PagerDuty limits the rate without Retry-After.
+        is_limited = error.status == HTTPStatus.TOO_MANY_REQUESTS
+        self._quiet_until = now + max(error.retry_after_s, pause_s if is_limited else PAUSES_S[0])
+        if is_refusal or error.retry_after_s > PAUSES_S[-1] or self._failures >= FAILURES_MAX:
+            self.failed_at = began
+
+    async def deliver(self, notification: Notification) -> str:
+        """Send a test now, and only once. Return the new `error`."""
+        began = time.monotonic()
+        try:
+            async with asyncio.timeout(TIMEOUT_S + 1):  # a mail has that time for each reply
+                has_failed = await self._send(notification) is not None
+        except TimeoutError:
+            self.error, has_failed = f"timed out after {TIMEOUT_S:g} s", True
+        if has_failed:
+            self.failed_at = began
         else:
-            self.sent += 1
-            self.failed_at = None
             self._on_sent(notification)
         return self.error
 
-    async def _send_with_retries(self, send: Request, pauses_s: Sequence[float]) -> bool:
-        """Try a request, and again after each pause; return whether it succeeded."""
-        for pause_s in (*pauses_s, None):
-            try:
-                self.error = self._without_secrets(await send())
-            except Exception as error:  # noqa: BLE001 - only this notification fails
-                # `/alerts` shows the error.
-                prefix = "" if isinstance(error, HookFailed) else f"{type(error).__name__}: "
-                self.error = self._without_secrets(f"{prefix}{error}")
-                if pause_s is not None:
-                    await asyncio.sleep(max(pause_s, getattr(error, "retry_after_s", 0.0)))
-            else:
-                return True
-        return False
+    async def _mail_deferred(self, notification: Notification, recipients: Sequence[str]) -> None:
+        """Mail alerts to the recipients that still lack them."""
+        error = await self._send(notification, recipients)
+        if error is not None:
+            self._deferred_until = time.monotonic() + PAUSES_S[-1]
+            for key in map(_key, notification.alerts):
+                entry = self._deferred.pop(key, None)
+                if entry and not _is_refusal(error):
+                    self._deferred[key] = entry  # now the last in line
 
-    def _requests(self, notification: Notification) -> list[Request]:
-        """Return the requests for a notification: one, or for PagerDuty one for each alert."""
+    async def _send(
+        self, notification: Notification, recipients: Sequence[str] = ()
+    ) -> HookFailed | None:
+        """Make one attempt, count and log its result, and return its error."""
+        began = time.monotonic()
+        failure = None
+        try:
+            warning = await self._request(notification, recipients)
+        except HookFailed as error:
+            failure = error
+        except Exception as error:  # noqa: BLE001 - only this attempt fails
+            failure = HookFailed(f"{type(error).__name__}: {error}")
+        self.error = self._without_secrets(str(failure) if failure else warning)
+        if failure:
+            self.failed += 1
+        else:
+            self.sent += 1
+            self._failures = 0
+            self._retry_at = -math.inf
+            # A refused recipient misses the alert, but the members of an Alertmanager share it.
+            self.failed_at = began if warning and self.settings.email else None
+        if self.error and not is_repeat("receiver", self.name, notification.subject):
+            text = (
+                "failed to notify receiver %s: %s"
+                if failure
+                else "notified only a part of receiver %s: %s"
+            )
+            log.error(text, self.name, notification.subject, extra={"reason": self.error})
+        return failure
+
+    async def _request(self, notification: Notification, recipients: Sequence[str]) -> str:
+        """Send a notification, and return a warning, or "" after a full success."""
         settings = self.settings
         if settings.email is not None:
-            return [partial(self._mail, settings.email, notification)]
+            return await self._mail(settings.email, notification, recipients or settings.email.to)
         if settings.slack is not None:
-            return [partial(self._call, settings.slack, formats.slack(notification))]
+            return await self._call(settings.slack, formats.slack(notification))
         if settings.pagerduty is not None:
-            events = formats.pagerduty(notification, settings.pagerduty)
-            return [partial(self._call, settings.pagerduty_url, event) for event in events]
+            [event] = formats.pagerduty(notification, settings.pagerduty)
+            return await self._call(settings.pagerduty_url, event)
         if settings.alertmanager is not None:
-            return [
-                partial(self._call_all, settings.alertmanager, formats.alertmanager(notification))
-            ]
-        return [partial(self._call, settings.webhook or "", json_documents.to_json(notification))]
+            return await self._call_all(settings.alertmanager, formats.alertmanager(notification))
+        return await self._call(settings.webhook or "", json_documents.to_json(notification))
 
     async def _call(self, url: str, body: JsonObject | Sequence[JsonObject]) -> str:
         settings = self.settings
@@ -158,20 +264,37 @@ class AlertReceiver:
             if isinstance(result, Exception)
         ]
         if len(errors) == len(urls):
-            raise HookFailed("; ".join(errors))
+            # The member that is likely to return first decides when to try again.
+            failures = [result for result in results if isinstance(result, HookFailed)]
+            best = min(
+                failures,
+                key=lambda one: (_is_refusal(one), one.retry_after_s),
+                default=HookFailed(""),
+            )
+            raise HookFailed(
+                "; ".join(errors), retry_after_s=best.retry_after_s, status=best.status
+            )
         return "; ".join(errors)
 
-    async def _mail(self, settings: EmailSection, notification: Notification) -> str:
+    async def _mail(
+        self, settings: EmailSection, notification: Notification, recipients: Sequence[str]
+    ) -> str:
+        # A thread can't be cancelled. If we stopped waiting, it would deliver a copy of each retry.
+        send = partial(mail.send, settings, self.settings.ca, notification, recipients)
         try:
-            async with asyncio.timeout(TIMEOUT_S):
-                mail = partial(_mail, settings, self.settings.ca, notification)
-                await asyncio.get_running_loop().run_in_executor(self._mailer, mail)
-        except TimeoutError:
-            raise HookFailed(f"timed out after {TIMEOUT_S:g} s") from None
-        except (smtplib.SMTPException, OSError) as error:
+            refused = await asyncio.get_running_loop().run_in_executor(self._mailer, send)
+        except OSError as error:
             text = " ".join(str(error).split())[:200] or type(error).__name__
             raise HookFailed(f"mail server {settings.server}: {text}") from error
-        return ""
+        lacking = mail.deferred(refused)
+        for alert in notification.alerts:
+            self._deferred.pop(_key(alert), None)
+            if lacking:
+                self._deferred[_key(alert)] = alert, lacking
+                self._deferred_until = time.monotonic() + REFUSED_PAUSES_S[0]
+        others = {one: reply for one, reply in self._refused.items() if one not in recipients}
+        self._refused = {**others, **refused}
+        return mail.describe(self._refused)
 
     def _without_secrets(self, text: str) -> str:
         """Redact secrets: a response may echo the request, and errors contain URLs."""
@@ -200,49 +323,29 @@ class AlertReceiver:
             sent=self.sent,
             failed=self.failed,
             dropped=self.dropped,
-            queued=self._queue.qsize(),
+            queued=len(self._due) + len(self._deferred),
             error=self.error,
         )
+
+
+def _key(alert: AlertEvent) -> _Key:
+    return alert.fingerprint, alert.status, alert.level
+
+
+def _is_refusal(error: HookFailed) -> bool:
+    """Return whether the same request would probably fail again.
+
+    PagerDuty asks for a retry after 429, 5xx and network errors, but not after 400 (Events API v2,
+    "Response Codes & Retry Logic"). Slack responds with 400, 403, 404 or 410 if the message,
+    the permission or the channel is wrong (its changelog of 2016-05-17). 408 may be repeated
+    (RFC 9110 §15.5.9).
+    """
+    if error.status in {HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS}:
+        return False
+    return 0 < error.status < HTTPStatus.INTERNAL_SERVER_ERROR or mail.is_permanent(error.__cause__)
 
 
 def _origin(url: str) -> str:
     """Return the scheme, host and port of a URL. The rest may be a secret."""
     parts = urlsplit(url)
     return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
-
-
-def _mail(settings: EmailSection, ca: str | None, notification: Notification) -> None:
-    """Send one email. Runs in a thread. Raises smtplib.SMTPException or OSError."""
-    mail = EmailMessage()
-    mail["Subject"] = f"[gslb {notification.cluster}] {notification.subject}"
-    mail["From"] = settings.sender
-    mail["To"] = ", ".join(settings.to)
-    lines = [formats.line(alert) for alert in notification.alerts]
-    lines += ["", f"sent by {notification.node}", json_documents.dumps(notification, indent=1)]
-    mail.set_content("\n".join(lines))
-    host, port = split_host_port(settings.server)
-    if settings.tls == "tls":
-        server: smtplib.SMTP = smtplib.SMTP_SSL(
-            host, port, timeout=TIMEOUT_S, context=tls_context(ca)
-        )
-    else:
-        server = smtplib.SMTP(host, port, timeout=TIMEOUT_S)
-    with server:
-        if settings.tls == "starttls":
-            server.starttls(context=tls_context(ca))
-        if settings.user is not None:
-            _log_in(server, settings.user, settings.password or "")
-        server.send_message(mail)
-
-
-def _log_in(server: smtplib.SMTP, user: str, password: str) -> None:
-    """Authenticate with the mail server. Raises smtplib.SMTPException or OSError."""
-    if f"{user}{password}".isascii():
-        server.login(user, password)
-        return
-    # RFC 4616 allows UTF-8, but smtplib supports only ASCII.
-    secret = b64encode(f"\0{user}\0{password}".encode()).decode()
-    server.ehlo_or_helo_if_needed()
-    code, reply = server.docmd("AUTH", f"PLAIN {secret}")
-    if code != _SMTP_AUTH_SUCCEEDED:
-        raise smtplib.SMTPAuthenticationError(code, reply)

@@ -4,13 +4,15 @@ import asyncio
 import json
 import ssl
 import sys
+import time
 from dataclasses import replace
+from email.utils import formatdate
 from pathlib import Path
 
 import pytest
 from aiohttp import ClientSession, web
 
-from gslb.control.hooks import REPLY_MAX_BYTES, HookFailed, call
+from gslb.control.hooks import REPLY_MAX_BYTES, RETRY_AFTER_MAX_S, HookFailed, call
 from gslb.model import Hook
 from tests.support.clocks.async_wait import until
 from tests.support.clocks.steady_loop import QUICK
@@ -176,3 +178,19 @@ async def test_an_error_without_a_message_is_named_by_its_type(tmp_path, monkeyp
     monkeypatch.setattr(ClientSession, "post", reset)
     with pytest.raises(HookFailed, match=r": ConnectionResetError$"):
         await call(Hook(webhook="http://127.0.0.1:1/"), EVENT, tmp_path)
+
+
+async def test_retry_after_is_a_number_or_a_date(tmp_path):
+    delays_s = {
+        "120": 120,
+        "9" * 400: RETRY_AFTER_MAX_S,
+        formatdate(time.time() + 86_400, usegmt=True): RETRY_AFTER_MAX_S,
+        formatdate(0, usegmt=True): 0,
+        "-5": 0,
+        "soon": 0,
+    }
+    async with Webhook(status=429).in_loop() as webhook:
+        for webhook.headers["Retry-After"], delay_s in delays_s.items():
+            with pytest.raises(HookFailed) as caught:
+                await call(Hook(webhook=webhook.url), EVENT, tmp_path)
+            assert (caught.value.status, caught.value.retry_after_s) == (429, delay_s)

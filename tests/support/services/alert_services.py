@@ -1,16 +1,26 @@
-"""Slack and PagerDuty as they document themselves, and a real Alertmanager, for tests of the receivers of alerts."""
+"""Slack and PagerDuty as they document themselves, a real Alertmanager and a real Postfix."""
 
+import asyncio
 import contextlib
+import email
+import email.policy
 import json
 import os
 import re
+import shutil
+import socket
 import subprocess
+import tempfile
+from dataclasses import replace
 from pathlib import Path
 from urllib.request import urlopen
 
 from aiohttp import web
 
+from gslb.control.alerts.notifications import AlertReceiver
+from tests.support.clocks import async_wait
 from tests.support.clusters.sandbox import free_port, until
+from tests.support.needs import FULL_PATH
 
 SLACK_KEYS = {"text", "blocks", "attachments", "mrkdwn", "unfurl_links", "unfurl_media"}
 EVENT_KEYS = {
@@ -69,19 +79,26 @@ class Slack:
 
 
 class PagerDuty:
-    """The Events API v2. `incidents` are those that are open, `events` all that were accepted."""
+    """The Events API v2. `incidents` are those that are open, `events` all that were accepted.
+
+    Only a trigger that opens an incident rings: `rung` has the severity of each.
+    """
 
     path = "/v2/enqueue"
 
     def __init__(self):
         self.incidents = {}
         self.events = []
+        self.rung = []
         self.refusals = []
 
     async def take(self, request):
         if self.refusals:
             return self.refusals.pop(0)(request)
-        event = json.loads(await request.read())
+        body = await request.read()
+        if len(body) > 512_000:
+            return web.Response(status=400, text="the event is too large")
+        event = json.loads(body)
         if errors := self.errors(event):
             answer = {
                 "status": "invalid event",
@@ -91,8 +108,10 @@ class PagerDuty:
             return web.json_response(answer, status=400)
         self.events.append(event)
         if event["event_action"] == "trigger":
-            self.incidents[event["dedup_key"]] = event["payload"]
-        else:
+            if event["dedup_key"] not in self.incidents:
+                self.incidents[event["dedup_key"]] = event["payload"]
+                self.rung.append(event["payload"]["severity"])
+        elif event["event_action"] == "resolve":
             self.incidents.pop(event["dedup_key"], None)
         answer = {
             "status": "success",
@@ -179,3 +198,111 @@ class Alertmanager:
                 (alert["labels"]["alertname"], alert["labels"]["subject"]): alert
                 for alert in json.load(answer)
             }
+
+
+class Postfix:
+    """A real one on loopback. It has no queue manager, so each mail that it accepts stays in its queue.
+
+    It refuses the recipient nobody@example.com, and bare line feeds.
+    """
+
+    def __enter__(self):
+        self._temporary = tempfile.TemporaryDirectory()  # Postfix's user can't enter tmp_path
+        self.folder = folder = Path(self._temporary.name)
+        folder.chmod(0o755)
+        for name in ("data", "queue/pid", "queue/public", "queue/private", "queue/incoming"):
+            (folder / name).mkdir(parents=True)
+            shutil.chown(folder / name, "postfix")
+        self.port = free_port()
+        settings = {
+            "compatibility_level": "3.6",
+            "queue_directory": folder / "queue",
+            "data_directory": folder / "data",
+            "myhostname": "mail.example.com",
+            "inet_interfaces": "127.0.0.1",
+            "inet_protocols": "ipv4",
+            "mynetworks": "127.0.0.0/8",
+            "alias_maps": "",
+            "in_flow_delay": "0",
+            "smtpd_peername_lookup": "no",
+            "local_header_rewrite_clients": "",  # or it would add the fields that we lack
+            "strict_rfc821_envelopes": "yes",
+            "strict_7bit_headers": "yes",
+            "strict_8bitmime_body": "yes",
+            "smtpd_forbid_bare_newline": "reject",
+            "smtpd_forbid_bare_newline_exclusions": "",
+            "smtpd_recipient_restrictions": "check_recipient_access inline:{nobody@example.com=REJECT}",
+        }
+        (folder / "main.cf").write_text(
+            "".join(f"{key} = {one}\n" for key, one in settings.items())
+        )
+        (folder / "master.cf").write_text(
+            f"127.0.0.1:{self.port} inet n - n - - smtpd\n"
+            "cleanup unix n - n - 0 cleanup\n"
+            "rewrite unix - - n - - trivial-rewrite\n"
+            "proxymap unix - - n - - proxymap\n"
+        )
+        for name in ("main.cf", "master.cf"):
+            os.utime(folder / name, (0, 0))  # it waits for a file that has just changed
+        daemons = self._output("postconf", "-h", "daemon_directory").decode().strip()
+        self.process = subprocess.Popen(
+            [f"{daemons}/master", "-c", folder], stdin=subprocess.DEVNULL
+        )
+        try:
+            until(self._listens, 20, "Postfix listens")
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        self.process.terminate()
+        self.process.wait()
+        self._temporary.cleanup()
+
+    def _listens(self):
+        with socket.socket() as client:
+            return client.connect_ex(("127.0.0.1", self.port)) == 0
+
+    def _output(self, program, *arguments):
+        path = shutil.which(program, path=FULL_PATH)
+        return subprocess.check_output([path, "-c", self.folder, *arguments])
+
+    def mails(self):
+        texts = (
+            self._output("postcat", "-bh", one) for one in self.folder.glob("queue/incoming/*")
+        )
+        return [email.message_from_bytes(text, policy=email.policy.default) for text in texts]
+
+
+class Sender:
+    """Runs a receiver, and offers it the alerts of a message until it accepts them, as a node does."""
+
+    def __init__(self, settings, folder):
+        self.accepted = []
+        self.receiver = AlertReceiver(
+            "ops", settings, folder, lambda one: self.accepted.extend(one.alerts)
+        )
+
+    async def send(self, message, is_done=None):
+        """Returns once all alerts are accepted, or three attempts have failed; or else once `is_done()`."""
+        receiver, self.accepted = self.receiver, []
+        failed = receiver.failed
+        is_done = is_done or (
+            lambda: len(self.accepted) == len(message.alerts) or receiver.failed >= failed + 3
+        )
+        run = receiver.run(lambda alerts: replace(message, alerts=alerts), lambda _: None)
+        task = asyncio.create_task(run)
+
+        def tick():
+            if is_done():
+                return True
+            receiver.offer(
+                [one for one in message.alerts if one not in self.accepted], message.alerts
+            )
+            return False
+
+        try:
+            await async_wait.until(tick)
+        finally:
+            task.cancel()

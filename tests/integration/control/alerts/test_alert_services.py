@@ -10,16 +10,15 @@ from aiohttp import web
 from gslb.config.schema.alerts import ReceiverSection
 from gslb.control.alerts import notifications
 from gslb.control.alerts.models import Notification
-from gslb.control.alerts.notifications import AlertReceiver
 from gslb.control.alerts.rules import Alerts
 from gslb.control.problems.merge import ClusterProblem
 from gslb.model.alerts import AlertRule
 from gslb.model.problems import Subject
-from tests.support.clocks.async_wait import until
 from tests.support.services.alert_services import (
     PAGERDUTY_KEY,
     Alertmanager,
     PagerDuty,
+    Sender,
     Slack,
     served,
 )
@@ -53,17 +52,15 @@ def messages(*problems):
 @pytest.fixture
 def notify(tmp_path, monkeypatch):
     """Sends messages by a receiver with these settings, and returns it."""
-    monkeypatch.setattr(notifications, "PAUSES_S", (0.05, 0.05))
+    for name in ("PAUSES_S", "REFUSED_PAUSES_S"):
+        monkeypatch.setattr(notifications, name, (0.001,))
 
-    async def run(messages, on_sent=lambda _: None, **settings):
+    async def run(messages, **settings):
         section = ReceiverSection(exec=("true",)).model_copy(update={"exec": None, **settings})
-        receiver = AlertReceiver("ops", section, tmp_path, on_sent)
-        task = asyncio.create_task(receiver.run())
+        sender = Sender(section, tmp_path)
         for message in messages:
-            receiver.enqueue(message)
-        await until(lambda: receiver.sent + receiver.failed == len(messages))
-        task.cancel()
-        return receiver
+            await sender.send(message)
+        return sender.receiver
 
     return run
 
@@ -104,8 +101,8 @@ async def test_a_refusal_of_slack_is_shown_without_the_secret_url(notify):
         lambda request: web.Response(status=400, text="x" * 485 + request.path.rpartition("/")[2])
     ]
     async with served(slack) as url:
-        receiver = await notify(messages()[:1], slack=url)
-    assert receiver.failed == 1
+        receiver = await notify(messages(lost("eu-west", "down"))[:1], slack=url)
+    assert receiver.failed == 3
     assert "HTTP status 400 xxx" in receiver.error
     assert "XXXXXX" not in receiver.error
 
@@ -117,9 +114,9 @@ async def test_error_for_non_http_response_hides_the_slack_url(notify):
 
     server = await asyncio.start_server(take, "127.0.0.1", 0)
     url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}{Slack.path}"
-    receiver = await notify(messages()[:1], slack=url)
+    receiver = await notify(messages(lost("eu-west", "down"))[:1], slack=url)
     server.close()
-    assert receiver.failed == 1 and "no response" in receiver.error
+    assert receiver.failed == 3 and "no response" in receiver.error
     assert "XXXXXX" not in receiver.error
 
 
@@ -131,7 +128,7 @@ async def test_pagerduty_opens_an_incident_for_each_alert_and_closes_it(notify):
     began, over = messages(lost("eu-west", EVIL * 100), lost("us-east", "down"))
     async with served(duty) as url:
         receiver = await notify([began, began], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
-        assert (receiver.sent, receiver.error) == (2, "")
+        assert (receiver.sent, receiver.error, len(duty.rung)) == (4, "", 2)
         assert {one["source"]: one["severity"] for one in duty.incidents.values()} == {
             "eu-west": "critical",
             "us-east": "critical",
@@ -148,19 +145,27 @@ async def test_pagerduty_is_asked_again_when_it_says_so_and_gets_nothing_twice(n
     async with served(duty) as url:
         duty.refusals.append(lambda _: web.Response(status=429, headers={"Retry-After": "1"}))
         receiver = await notify([began], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
-    assert (receiver.sent, len(duty.events)) == (1, 3)
+    assert (receiver.sent, len(duty.events)) == (3, 3)
     assert time.monotonic() - started >= 1
 
 
-async def test_the_incidents_that_pagerduty_has_opened_before_a_failure_count_as_sent(notify):
+async def test_an_event_that_pagerduty_refuses_holds_up_no_other(notify):
     duty = PagerDuty()
     began, _ = messages(*(lost(f"r{n}", "down") for n in range(3)))
-    duty.errors = lambda event: ["refused"] if event["payload"]["source"] == "r2" else []
-    sent = []
+    duty.errors = lambda event: ["refused"] if event["payload"]["source"] == "r0" else []
     async with served(duty) as url:
-        receiver = await notify([began], sent.append, pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
-    assert (receiver.failed, len(duty.incidents)) == (1, 2)
-    assert [alert.fingerprint for one in sent for alert in one.alerts] == list(duty.incidents)
+        await notify([began], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
+    assert [event["payload"]["source"] for event in duty.events] == ["r1", "r2"]
+
+
+async def test_a_page_goes_before_the_tickets_that_would_fill_the_message(notify):
+    slack = Slack()
+    began, _ = messages(*(lost(f"r{n}", f"r{n} " + "x" * 300) for n in range(50)))
+    *tickets, page = began.alerts
+    alerts = [*(replace(one, level="ticket") for one in tickets), page]
+    async with served(slack) as url:
+        await notify([replace(began, alerts=alerts)], slack=url)
+    assert slack.shown[0].splitlines()[1].startswith("firing (page): r49")
 
 
 async def test_a_refusal_of_pagerduty_is_shown_without_the_key(notify):
@@ -168,7 +173,7 @@ async def test_a_refusal_of_pagerduty_is_shown_without_the_key(notify):
     began, _ = messages(lost("eu-west", "down"))
     async with served(duty) as url:
         receiver = await notify([began], pagerduty="too-short", pagerduty_url=url)
-        assert receiver.failed == 1
+        assert receiver.failed == 3
         assert "should be 32 characters" in receiver.error
         duty.refusals += [lambda _: web.Response(status=400, text=f"no key {PAGERDUTY_KEY}")] * 3
         receiver = await notify([began], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
@@ -217,7 +222,7 @@ async def test_a_refusal_of_an_alertmanager_is_shown(notify, tmp_path):
     wrong = replace(messages(lost("eu-west", "down"))[0], cluster=5)
     with Alertmanager(tmp_path) as manager:
         receiver = await notify([wrong], alertmanager=(manager.url,))
-    assert receiver.failed == 1
+    assert receiver.failed == 3
     assert "HTTP status 400" in receiver.error
 
 

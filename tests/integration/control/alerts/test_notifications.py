@@ -16,9 +16,8 @@ from gslb.common.json_documents import to_json
 from gslb.config.schema.alerts import EmailSection, ReceiverSection
 from gslb.control.alerts import notifications
 from gslb.control.alerts.models import AlertEvent, Notification
-from gslb.control.alerts.notifications import QUEUE_MAX, AlertReceiver
-from tests.support.clocks.async_wait import until
 from tests.support.clusters.sandbox import free_port
+from tests.support.services.alert_services import Postfix, Sender
 from tests.support.services.webhook import Webhook
 from tests.support.tls.certificates import Authority
 
@@ -58,16 +57,14 @@ DOCUMENT = {
 @pytest.fixture
 def notify(tmp_path, monkeypatch):
     """Runs a receiver until it has nothing left; the pauses between tries are short."""
-    monkeypatch.setattr(notifications, "PAUSES_S", (0.05, 0.05))
+    for name in ("PAUSES_S", "REFUSED_PAUSES_S"):
+        monkeypatch.setattr(notifications, name, (0.001,))
 
     async def run(said, *messages):
-        receiver = AlertReceiver("ops", said, tmp_path, lambda _: None)
-        task = asyncio.create_task(receiver.run())
+        sender = Sender(said, tmp_path)
         for message in messages or (MESSAGE,):
-            receiver.enqueue(message)
-        await until(lambda: receiver.sent + receiver.failed >= len(messages or (1,)))
-        task.cancel()
-        return receiver
+            await sender.send(message)
+        return sender.receiver
 
     return run
 
@@ -101,30 +98,13 @@ async def test_what_fails_is_tried_again(hook, notify):
     hook.next_statuses += [500, 503]
     receiver = await notify(ReceiverSection(webhook=hook.url))
     assert (len(hook.received), receiver.sent, receiver.error) == (3, 1, "")
-
-
-async def test_what_fails_three_times_is_reported_and_the_next_goes_on(hook, notify):
-    hook.next_statuses += [500, 500, 500]
-    receiver = await notify(
-        ReceiverSection(webhook=hook.url), MESSAGE, replace(MESSAGE, subject="next")
-    )
-    assert (receiver.sent, receiver.failed) == (1, 1)
-    assert hook.received[-1].body["subject"] == "next"
+    assert receiver.failed_at is None
 
 
 async def test_webhook_connection_failure_is_reported(notify):
     receiver = await notify(ReceiverSection(webhook="http://127.0.0.1:1/"))
-    assert receiver.failed == 1
+    assert receiver.failed == 3
     assert "can't connect" in receiver.error
-
-
-def test_of_too_many_the_oldest_are_dropped(tmp_path):
-    receiver = AlertReceiver(
-        "ops", ReceiverSection(webhook="http://127.0.0.1:1/"), tmp_path, lambda _: None
-    )
-    for _ in range(QUEUE_MAX + 7):
-        receiver.enqueue(MESSAGE)
-    assert (receiver.describe().queued, receiver.dropped) == (QUEUE_MAX, 7)
 
 
 # A program
@@ -138,7 +118,7 @@ async def test_a_program_gets_the_message_on_its_standard_input(notify, tmp_path
 
 async def test_a_program_that_fails_is_reported(notify):
     receiver = await notify(ReceiverSection(exec=("/bin/sh", "-c", "echo no pager >&2; exit 3")))
-    assert receiver.failed == 1
+    assert receiver.failed == 3
     assert "exited with code 3 no pager" in receiver.error
 
 
@@ -151,12 +131,20 @@ class Box:
     def __init__(self):
         self.port = free_port()
         self.mails = []
+        self.greylisted = []  # each entry defers its recipient once
+        self.quit_reply = "221 Bye"
 
     async def handle_RCPT(self, server, session, envelope, address, options):  # noqa: N802 - aiosmtpd's name
         if address.startswith("nobody"):
             return "550 no such mailbox"
+        if address in self.greylisted:
+            self.greylisted.remove(address)
+            return "450 try again later"
         envelope.rcpt_tos.append(address)
         return "250 OK"
+
+    async def handle_QUIT(self, server, session, envelope):  # noqa: N802 - aiosmtpd's name
+        return self.quit_reply
 
     async def handle_DATA(self, server, session, envelope):  # noqa: N802 - aiosmtpd's name
         self.mails.append(
@@ -249,30 +237,26 @@ async def test_a_mail_that_fails_in_an_unexpected_way_is_reported_and_the_next_g
 
     monkeypatch.setattr(smtplib.SMTP, "send_message", broken)
     receiver = await notify(by_mail(mail.port), MESSAGE, MESSAGE)
-    assert (receiver.failed, receiver.sent, len(mail.mails)) == (1, 1, 1)
+    assert (receiver.failed, receiver.sent, len(mail.mails)) == (3, 1, 1)
 
 
 def test_a_program_that_ends_at_once_gets_its_notification(tmp_path):
     """uvloop raises an error of its own if the program has closed its input, and that ended the receiver."""
 
     async def run():
-        receiver = AlertReceiver(
-            "ops", ReceiverSection(exec=("/bin/true",)), tmp_path, lambda _: None
-        )
-        task = asyncio.create_task(receiver.run())
+        sender = Sender(ReceiverSection(exec=("/bin/true",)), tmp_path)
         for _ in range(20):
-            receiver.enqueue(MESSAGE)
-        await until(lambda: receiver.sent + receiver.failed == 20)
-        task.cancel()
-        return receiver.describe()
+            await sender.send(MESSAGE)
+        return sender.receiver.describe()
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        assert runner.run(run()).sent == 20
+        counters = runner.run(run())
+    assert (counters.sent, counters.failed) == (20, 0)
 
 
 async def test_a_mail_server_that_refuses_is_reported(mail, notify):
     receiver = await notify(by_mail(mail.port, to=("nobody@example.com",)))
-    assert receiver.failed == 1
+    assert receiver.failed == 3
     assert "no such mailbox" in receiver.error
     assert "pass word" not in receiver.error
     assert mail.mails == []
@@ -280,5 +264,48 @@ async def test_a_mail_server_that_refuses_is_reported(mail, notify):
 
 async def test_a_mail_server_without_tls_gets_nothing_unless_that_is_meant(mail, notify):
     receiver = await notify(by_mail(mail.port, tls="none", user=None))
-    assert receiver.failed == 1
+    assert receiver.failed == 3
     assert "STARTTLS" in receiver.error
+
+
+async def test_only_a_deferred_recipient_gets_the_mail_again(mail, notify, tmp_path):
+    """`notify` shortens the pauses."""
+    mail.greylisted += ["b@example.com"] * 2
+    to = ("a@example.com", "b@example.com", "nobody@example.com")
+    sender = Sender(by_mail(mail.port, to=to), tmp_path)
+    await sender.send(MESSAGE, lambda: sender.receiver.sent == 2)
+    assert [to for _, to, *_ in mail.mails] == [["a@example.com"], ["b@example.com"]]
+    assert sender.receiver.error == "nobody@example.com is refused: 550 no such mailbox"
+    assert sender.receiver.describe().queued == 0
+
+
+async def test_a_deferred_recipient_gets_no_page_after_its_end(mail, tmp_path):
+    mail.greylisted.append("b@example.com")
+    sender = Sender(by_mail(mail.port), tmp_path)
+    await sender.send(MESSAGE)
+    assert sender.receiver.describe().queued == 1
+    sender.receiver.offer([], [replace(ALERT, status="resolved")])
+    assert sender.receiver.describe().queued == 0
+
+
+async def test_an_error_after_the_mail_was_accepted_sends_no_copy(mail, notify):
+    mail.quit_reply = "421 shutting down"
+    receiver = await notify(by_mail(mail.port))
+    assert (receiver.error, len(mail.mails)) == ("", 1)
+
+
+@pytest.mark.needs("postfix", "root")
+async def test_postfix_gets_a_complete_mail_once_and_its_refusal_is_reported(notify):
+    message = replace(MESSAGE, subject="firing: zürich", alerts=[replace(ALERT, text="zürich")])
+    to = ("nobody@example.com", "a@example.com")
+    with Postfix() as postfix:
+        settings = by_mail(
+            postfix.port, server=f"127.0.0.1:{postfix.port}", tls="none", user=None, to=to
+        )
+        receiver = await notify(settings, message)
+        assert receiver.error.startswith("nobody@example.com is refused: 554")
+        [mail] = postfix.mails()
+    assert receiver.failed_at is not None
+    assert mail["Date"].datetime.tzinfo and mail["Message-ID"].endswith("@example.com>")
+    assert mail["Subject"] == "[gslb example] firing: zürich"
+    assert mail.get_content().startswith("firing (page): zürich")

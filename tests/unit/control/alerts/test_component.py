@@ -20,7 +20,7 @@ from tests.support.clocks.async_wait import until
 from tests.support.clocks.manual_clock import ManualClock
 from tests.support.control.members import hear
 from tests.support.control.problems import about
-from tests.support.services.alert_services import Alertmanager
+from tests.support.services.alert_services import PAGERDUTY_KEY, Alertmanager
 
 LOST = Problem("region_down", about("eu"), "region eu is down")
 US = Problem("region_down", about("us"), "region us is down")
@@ -42,6 +42,7 @@ class Node(Component):
         self.found, self.sent = [LOST], []
         self.events = []  # all that it has ever sent
         self.out_of_service = set()
+        self.times_out = False
         self._edge = new_node(alerts={"receivers": receivers, "rules": RULES})
         self.context, self.plans = self._edge.context, self._edge.plans
         self.start()
@@ -71,11 +72,17 @@ class Node(Component):
         self.sent.clear()
         self.alerts._update_receivers()
         for name, one in self.alerts._receivers.items():
-            one.enqueue = partial(self._take, name)
+            one.offer = partial(self._take, name)
         self.alerts.tick(self.began + now)
         return self.sent
 
-    def _take(self, receiver, message):
+    def _take(self, receiver, due, _current):
+        if not due:
+            return
+        message = self.alerts._notification(due)
+        self.alerts._on_attempt(receiver, message)
+        if self.times_out:
+            return
         self.sent += [(receiver, one.status, one.rule, one.subject) for one in message.alerts]
         self.events += message.alerts
         self.alerts._on_sent(receiver, message)
@@ -406,3 +413,52 @@ async def test_a_ticket_that_waits_for_the_next_day_is_still_shown(make):
     assert run_with(node, [buffered], 50, 55) == []
     assert [problem.rule for problem in node.problems.problems] == ["stream_buffered"]
     assert [alert.rule for alert in node.alerts.describe().alerts] == ["stream_buffered"]
+
+
+async def test_the_end_of_a_page_that_may_have_arrived_is_sent_even_after_a_restart(make):
+    node = make()
+    node.times_out = True
+    run_with(node, [LOST], 0, 5)
+    run_with(node, [], 5, 50)
+    node.start()
+    node.times_out = False
+    assert run_with(node, [], 50, 55) == [("ops", "resolved", "region_down", "eu")]
+
+
+async def test_a_page_that_returns_is_sent_if_its_end_may_have_arrived(make):
+    node = make()
+    run_with(node, [LOST], 0, 5)
+    node.times_out = True
+    run_with(node, [], 5, 50)
+    node.times_out = False
+    assert run_with(node, [LOST], 50, 55) == [("ops", "firing", "region_down", "eu")]
+    assert not node.events[-1].repeated
+
+
+async def test_a_page_is_retried_until_it_is_resolved(make):
+    node = make()
+    node.times_out = True
+    run_with(node, [LOST], 0, 5)
+    run_with(node, [], 5, 25)
+    node.times_out = False
+    assert [sent[1] for sent in run_with(node, [], 25, 60)] == ["firing", "resolved"]
+
+
+async def test_pagerduty_gets_a_second_incident_when_a_ticket_becomes_a_page(make, tmp_path):
+    (key_file := tmp_path / "pagerduty.key").write_text(PAGERDUTY_KEY)
+    duty = {"pagerduty": {"file": str(key_file)}, "pagerduty_url": "http://127.0.0.1:1/"}
+    node = make({"duty": duty})
+    ticket = replace(LOST, level="ticket")
+    run_with(node, [ticket], 0, 5)
+    run_with(node, [LOST], 5, 10)
+    node.start()
+    run_with(node, [LOST], 10, 20)
+    run_with(node, [ticket], 20, 80)
+    key = node.alerts._alerts.fingerprint("region_down", "eu")
+    assert [(one.status, one.fingerprint) for one in node.events] == [
+        ("firing", key),
+        ("firing", f"{key}-page"),
+        ("resolved", key),
+        ("resolved", f"{key}-page"),
+        ("firing", key),
+    ]

@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 
 from gslb.common.json_documents import to_json
 from gslb.control.alerts.deduplication import (
-    RETRY_S,
     SENT_MAX,
     STEP_S,
     AlertDeduplicator,
@@ -169,14 +168,40 @@ def test_many_resolved_alerts_do_not_displace_one_that_is_firing():
     assert node.awaits_resolution(LOST)
 
 
-def test_a_receiver_that_fails_gets_it_again_after_a_while():
+def test_an_alert_is_due_until_any_node_has_sent_it():
     node = deduplicator("edge-1")
-    found = [
-        now
-        for now in range(int(2 * RETRY_S))
-        if node.due("ops", [LOST], 1e6, float(now), float(now))
-    ]
-    assert found == [0, RETRY_S]
+    node.mark_attempted("ops", [LOST], 0.0)
+    assert node.due("ops", [LOST], 1e6, 1.0, 1.0) == [LOST]
+    receive(node, "edge-2", NOTIFICATIONS.parse([["ops f00d", "page", 2.0]]), 2.0, 2.0)
+    assert node.due("ops", [LOST], 1e6, 3.0, 3.0) == []
+
+
+@pytest.mark.parametrize(
+    ("rows", "reminded", "resolved"),
+    [
+        ({"f00d": "page"}, ["f00d"], ["f00d"]),
+        ({"f00d": "ticket"}, ["f00d-page"], ["f00d"]),
+        ({"f00d": "ticket", "f00d-page": "page"}, ["f00d-page"], ["f00d", "f00d-page"]),
+        # A node of 0.3.0 knows only the first incident.
+        ({"f00d": "page", "f00d-page": "page"}, ["f00d-page"], ["f00d", "f00d-page"]),
+        ({"f00d": "resolved", "f00d-page": "page"}, ["f00d-page"], ["f00d-page"]),
+    ],
+)
+def test_a_node_continues_the_incidents_that_another_has_opened(rows, reminded, resolved):
+    node = deduplicator("edge-1")
+    sent = NOTIFICATIONS.parse([[f"ops {key}", state, 0.0] for key, state in rows.items()])
+    receive(node, "edge-2", sent, 0.0, 0.0)
+    for event, keys in ((LOST, reminded), (RESOLVED, resolved)):
+        due = node.due("ops", node.incidents("ops", [event]), 1.0, 6.0, 6.0)
+        assert [one.fingerprint for one in due] == keys
+    assert node.awaits_resolution(RESOLVED)
+
+
+def test_an_alert_without_reminders_for_days_is_still_resolved():
+    node = deduplicator("edge-1")
+    node.mark_sent("ops", [LOST, replace(LOST, fingerprint="gone")], 0.0)
+    node.expire(1e6, {"f00d"})
+    assert [row.key for row in node.dump()] == ["ops f00d"]
 
 
 @pytest.mark.parametrize("name", ["edge-2", "eu/a"])
@@ -220,7 +245,8 @@ def test_all_tables_are_bounded():
             float(number),
             1e9,
         )
-    assert len(node.dump()) == SENT_MAX
+        node.mark_attempted("ops", [replace(LOST, fingerprint=f"x{number}")], 0.0)
+    assert len(node.dump()) == len(node.dump_unconfirmed()) == SENT_MAX
 
 
 @pytest.mark.slow

@@ -72,7 +72,7 @@ class Sender:
         self.node = AlertDeduplicator(Members("edge-1", has_store=False), lambda: ["ops"])
 
     def send(self, at_s, *events, receiver="ops", repeat_s=REPEAT_S, **options):
-        self.node.expire(at_s, at_s)
+        self.node.expire(at_s, {event.fingerprint for event in events})
         due = self.node.due(receiver, events, repeat_s, at_s, at_s, **options)
         self.node.mark_sent(receiver, due, at_s)
         return [(event.status, event.subject) for event in due]
@@ -123,7 +123,7 @@ def test_subjects_that_fire_together_share_one_ticket_even_before_it_has_arrived
     sender = Sender()
     events = [ticket("stream_buffered", node) for node in ("eu/a", "us/a")]
     assert sender.node.due("ops", events, REPEAT_S, 0, 0) == events[:1]
-    assert sender.node.due("ops", events, REPEAT_S, 1, 1) == []
+    assert sender.node.due("ops", events, REPEAT_S, 1, 1) == events[:1]
     assert sender.send(700, *events) == [("firing", "eu/a")], "it never arrived"
 
 
@@ -146,6 +146,16 @@ def test_alertmanager_is_reminded_of_the_open_ticket_but_gets_no_second_one():
         assert sender.send(at_s, event, other, **options) == [("firing", "eu/a")]
     assert sender.send(130, ended(event), other, **options) == [("resolved", "eu/a")]
     assert sender.send(DAY_S + 120, other, **options) == [("firing", "us/a")]
+
+
+@pytest.mark.parametrize("options", [{}, {"repeat_s": 60, "needs_reminders": True}])
+def test_a_subject_that_was_never_sent_comes_before_a_reminder(options):
+    sender, first_hours = Sender(), {}
+    events = [ticket("streams_refused", f"eu/n{number}") for number in range(6)]
+    for hour in range(6 * 24):
+        for _, subject in sender.send(3600 * hour, *events, **options):
+            first_hours.setdefault(subject, hour)
+    assert list(first_hours.values()) == [0, 24, 48, 72, 96, 120]
 
 
 def test_the_day_survives_a_restart_and_a_change_of_the_sender():
