@@ -91,7 +91,7 @@ def alertmanager(notification: Notification) -> list[JsonObject]:
 
     A firing alert has no timestamps, so that Alertmanager uses its own clock: it refuses an alert
     that starts in its future, and a node with a wrong clock must get through, too. The alert ends
-    `resolve_timeout` after the last reminder. See docs/alerts_api.md in Alertmanager's source.
+    `resolve_timeout` after the last reminder. See "Alerts API" in Alertmanager's manual.
     """
     return [
         {
