@@ -1,4 +1,10 @@
-"""Publishes the TXT records of DNS challenges, and checks that the CA will find them."""
+"""Publishes the TXT records of DNS challenges, and checks that the CA will find them.
+
+Let's Encrypt looks a record up from several places, and almost all must find it (Boulder's
+docs/multi-va.md). Each may ask any name server, and takes an answer without the text for a failure
+(va/dns.go). So all servers must have it before the CA is told, and until the order has ended
+(RFC 8555 §8.2).
+"""
 
 from __future__ import annotations
 
@@ -38,25 +44,28 @@ class DnsChallenges:
         """Rehearse a challenge with a random text, since CAs limit failed validations.
 
         Returns:
-            The name servers that this edge can reach.
+            All name servers that the CA may ask.
         """
         if not entry.zone:
             raise OrderError("there is no zone in which the edges could answer its challenge")
         text = f"gslb-test-{secrets.token_hex(8)}"
         async with self._record(entry, text):
             configured = await self._servers(entry.zone)
-            reachable = await self._wait_for_servers(entry, text, configured)
-            await self._verify_nameservers(entry, text, configured)
+            await self._wait_for_servers(entry, text, configured)
+            others = await self._verify_nameservers(entry, text, configured)
             if entry.cname:
                 await self._verify_cname(entry)
-        return reachable
+        return [*configured, *others]
 
     async def _verify_nameservers(
         self, entry: AutomaticName, text: str, configured: Collection[Address]
-    ) -> None:
+    ) -> list[Address]:
         """Verify that the name servers which resolvers use are ours, or serve `text`.
 
         A resolver isn't asked for the text: a cached NSEC record may deny its name (RFC 8198).
+
+        Returns:
+            Those that aren't ours.
         """
         problem = f"resolvers don't reach the edges: is {entry.zone} delegated?"
         try:
@@ -79,6 +88,7 @@ class DnsChallenges:
                 raise OrderError(f"{problem} (its name server {address} lacks the challenge)")
         if not ours and not any(results):
             raise OrderError(problem)
+        return others
 
     async def _verify_cname(self, entry: AutomaticName) -> None:
         """Verify the CNAME to our zone. A reply has it even if it denies the target (RFC 6604)."""
@@ -114,21 +124,24 @@ class DnsChallenges:
 
     async def _wait_for_servers(
         self, entry: AutomaticName, text: str, servers: Collection[Address]
-    ) -> list[Address]:
-        """Wait until no name server answers without `text`, and return those that have it.
+    ) -> None:
+        """Wait until no name server answers without `text`.
 
-        This covers secondaries, and edges that have lost the store. A server that doesn't answer
+        This covers secondaries, and edges that have lost the store. A server that never answers
         is ignored, because the CA's resolver would turn to another one, too.
         """
         deadline = time.monotonic() + TRANSFER_MAX_S
-        ready: list[Address] = []
+        behind: Collection[Address] = ()
         while True:
             queries = (_has_text(server, entry.record, text) for server in servers)
-            results = dict(zip(servers, await asyncio.gather(*queries), strict=True))
-            ready += [server for server, has_text in results.items() if has_text]
-            servers = [server for server, has_text in results.items() if has_text is False]
+            results = zip(servers, await asyncio.gather(*queries), strict=True)
+            servers = behind = [
+                server
+                for server, has_text in results
+                if has_text is False or (has_text is None and server in behind)
+            ]
             if not servers:
-                return ready
+                return
             if time.monotonic() >= deadline:
                 lagging = ", ".join(host_port(*server) for server in servers)
                 raise OrderError(f"its challenge doesn't reach the name server {lagging}")

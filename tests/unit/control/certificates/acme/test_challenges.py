@@ -1,0 +1,71 @@
+"""The CA isn't told about a challenge while one of the zone's name servers lacks it."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from gslb.common.resolver.client import NoReply
+from gslb.control.certificates.acme import challenges
+
+RESOLVER = "192.0.2.53", 53
+EDGE = "192.0.2.1"
+PROVIDER = "192.0.2.2"  # a public server of the provider that has our secondary
+ENTRY = SimpleNamespace(zone="example.com", record="_acme-challenge.example.com", cname="")
+
+
+class Dns:
+    """Each server follows its script, and then serves the records."""
+
+    def __init__(self):
+        self.texts = set()
+        self.scripts = {EDGE: [], PROVIDER: []}
+
+    async def add_challenge(self, zone, owner, text):
+        self.texts.add(text)
+
+    def remove_challenge(self, zone, owner, text):
+        self.texts.remove(text)
+
+    async def lookup(self, servers, name, kind):
+        if servers == [RESOLVER]:
+            return SimpleNamespace(nameservers=["ns.example.net"], addresses=(EDGE, PROVIDER))
+        script = self.scripts[servers[0][0]]
+        step = script.pop(0) if script else "current"
+        if step == "silent":
+            raise NoReply("no answer")
+        return SimpleNamespace(texts=self.texts if step == "current" else ())
+
+
+@pytest.mark.parametrize(
+    ("server", "in_rehearsal", "in_order"),
+    [
+        (PROVIDER, [], ["behind", "behind"]),
+        (EDGE, ["silent"], ["behind", "behind"]),
+        (EDGE, [], ["behind", "silent", "behind"]),
+    ],
+    ids=["a provider's server", "silent in the rehearsal", "behind and then silent"],
+)
+def test_a_name_server_that_is_behind_is_awaited(monkeypatch, server, in_rehearsal, in_order):
+    dns = Dns()
+    monkeypatch.setattr(challenges, "lookup", dns.lookup)
+    monkeypatch.setattr(challenges, "nameservers", lambda *_: {"ns.example.com": [EDGE]})
+    monkeypatch.setattr(challenges, "POLL_S", 0)
+    config = SimpleNamespace(
+        zones={ENTRY.zone: SimpleNamespace(secondaries=[SimpleNamespace(notify=[])])},
+        probe=SimpleNamespace(resolvers=[RESOLVER]),
+    )
+    answers = challenges.DnsChallenges(
+        SimpleNamespace(dns_listen=[]), SimpleNamespace(config=config), dns
+    )
+
+    async def order():
+        dns.scripts[server] = list(in_rehearsal)
+        servers = await answers.verify_delegation(ENTRY)
+        dns.scripts[server] = list(in_order)
+        async with answers.answered(ENTRY, "text", servers):
+            assert dns.scripts[server] == []
+            assert dns.texts == {"text"}
+
+    asyncio.run(order())
+    assert dns.texts == set()
