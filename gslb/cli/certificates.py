@@ -36,6 +36,7 @@ class CertificateList:
     automatic_certificates: Sequence[AutomaticCertificate] = ()
     certificate_orders: Sequence[PendingOrder] = ()
     leaked_certificates: Sequence[LeakedCertificate] = ()
+    acme_account_error: str = ""
 
 
 @click.group(invoke_without_command=True)
@@ -82,6 +83,9 @@ def _print_certificates(responses: Responses[CertificateList]) -> None:
         render.console.print(rows)
     elif responses.received:
         render.console.print("There are no automatic certificates.")
+    for node, response in responses.received.items():
+        if error := response.acme_account_error:
+            render.console.print(escape(f"{node} gets no account at the CA: {error}"))
     for leak in leaks.values():
         if not leak.is_revoked:
             reason = leak.error or "it waits until all nodes use the new one"

@@ -1,7 +1,7 @@
 """A CA for simulated clusters. It replaces gslb's ACME client, which has tests of its own.
 
-It validates a challenge as strictly as possible: at that moment, every edge that is running and
-that it can reach must serve the TXT record.
+It validates a challenge as strictly as possible: from the answer until the result, every edge that
+is running must serve the TXT record. Like Google and step-ca, it binds an external key to one account.
 """
 
 from __future__ import annotations
@@ -17,8 +17,14 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from gslb.config.schema.acme import AcmeSection
 from gslb.control.certificates.acme import issuer
-from gslb.control.certificates.acme.models import OrderError, RenewalWindow
+from gslb.control.certificates.acme.models import (
+    AccountRefused,
+    OrderError,
+    OrderProgress,
+    RenewalWindow,
+)
 from gslb.edge.dns.wire import TXT
 from tests.simulation.cluster import Cluster, address
 from tests.simulation.network import network
@@ -41,6 +47,11 @@ class Order:
     name: str
     at_s: float
     serial: int = 0  # of its certificate, once that is issued
+    is_answered: bool = False
+
+    @property
+    def text(self) -> str:
+        return f"token-{self.at_s}"
 
 
 class SimulatedCa:
@@ -56,6 +67,9 @@ class SimulatedCa:
         windows: Its advice for renewals, by serial number.
         uses_other_key: Whether it issues certificates for a key of its own.
         validation_s: How long it takes to validate a challenge.
+        polls: What it answers to the next polls of an order, by name.
+        registrations: The edge of each request for an account.
+        bindings: The edge that has used an external key, by its ID.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -71,7 +85,10 @@ class SimulatedCa:
         self.windows: dict[int, RenewalWindow] = {}
         self.uses_other_key = False
         self.validation_s = 0.0
-        issuer.connect = lambda *_: _Session(self)
+        self.polls: dict[str, list[OrderProgress | OrderError]] = {}
+        self.registrations: list[str] = []
+        self.bindings: dict[str, str] = {}
+        issuer.connect = lambda settings, _: _Session(self, settings)
 
     @property
     def unix_s(self) -> float:
@@ -145,37 +162,52 @@ class SimulatedCa:
 class _Session:
     """Has the methods of AcmeClient."""
 
-    def __init__(self, ca: SimulatedCa) -> None:
+    def __init__(self, ca: SimulatedCa, settings: AcmeSection) -> None:
         self._ca = ca
+        self._settings = settings
         self._edge = current_process.get().host.name
-        self._order: Order
-        self._is_validated = False
-        self.register()
+        self._has_account = False
+        self._reach()
 
-    def register(self) -> None:
+    def _reach(self) -> None:
         if self._edge in self._ca.unreachable_from:
-            raise OrderError("ca.test can't be reached", affects_all=True)
+            raise OrderError("ca.test can't be reached", affects_all=True, is_temporary=True)
 
-    def begin(self, name: str, replaced_chain: str) -> str:
-        self._order = Order(self._edge, name, clock.elapsed_s)
-        self._is_validated = False
-        self._ca.orders.append(self._order)
+    def register(self, edge: str) -> None:
+        self._reach()
+        if self._has_account:
+            return
+        self._ca.registrations.append(edge)
+        external = self._settings.edge_accounts.get(edge, self._settings.external_account)
+        if external and self._ca.bindings.setdefault(external.key_id, edge) != edge:
+            raise AccountRefused("ca.test refuses: the key is bound", affects_all=True)
+        self._has_account = True
+
+    def begin(self, name: str, replaced_chain: str) -> Order:
+        assert self._has_account
+        order = Order(self._edge, name, clock.elapsed_s)
+        self._ca.orders.append(order)
         if name in self._ca.refusals:
             raise self._ca.refusals[name]
-        return f"token-{self._order.at_s}"
+        return order
 
-    def advance(self, request: bytes) -> tuple[str, float]:
-        if self._is_validated:
-            return self._ca.issue(self._order, request), 0.0
-        assert self._ca.edges_without(f"token-{self._order.at_s}") == []
-        self._is_validated = True
-        return "", self._ca.validation_s
+    def advance(self, order: Order, request: bytes) -> OrderProgress:
+        assert self._ca.edges_without(order.text) == []
+        if not order.is_answered:
+            order.is_answered = True
+            return OrderProgress("", self._ca.validation_s)
+        if not self._ca.polls.get(order.name):
+            return OrderProgress(self._ca.issue(order, request))
+        response = self._ca.polls[order.name].pop(0)
+        if isinstance(response, OrderError):
+            raise response
+        return response
 
     def renewal_window(self, chain: str) -> RenewalWindow | None:
         return self._ca.windows.get(_serial(chain))
 
     def revoke(self, chain: str, key: str) -> None:
-        self.register()
+        self._reach()
         self._ca.revoked.append(_serial(chain))
 
 

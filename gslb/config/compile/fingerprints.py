@@ -34,6 +34,7 @@ _PER_HOST_MARKS = (
 # Keys that may differ between hosts, by section. `secrets` have their own fingerprints.
 _PER_HOST_KEYS = {
     "Config": {"state", "edge", "edges", "secrets", "log", "regions", "zone_images", "tolerated"},
+    "AcmeSection": {"edge_accounts"},
     "AlertsSection": {"receivers"},
     "BalancerSection": {"workers", "listen", "admin", "access_log"},
 }

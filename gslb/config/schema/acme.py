@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import Annotated
 
+from annotated_types import MaxLen
 from pydantic import AfterValidator, Field
 
 from gslb.config.schema.alerts import Mailbox
@@ -13,8 +14,10 @@ from gslb.model.types import FilePath, HookUrl, Name, SecretText
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 
+EDGE_ACCOUNTS_MAX = 1000
+
 _KEY_ID = re.compile(r"[!-~]{1,255}").fullmatch
-_BASE64 = re.compile(r"[A-Za-z0-9+/_-]{16,1024}={0,2}").fullmatch
+is_mac_key = re.compile(r"[A-Za-z0-9+/_-]{16,1024}={0,2}").fullmatch
 
 
 def _validate_directory(url: str) -> str:
@@ -24,20 +27,30 @@ def _validate_directory(url: str) -> str:
 
 
 def _validate_mac_key(text: str) -> str:
-    if not _BASE64(text):  # don't show the value: it is a secret
+    if not is_mac_key(text):  # don't show the value: it is a secret
         raise refusal("this is not a key in Base64", "copy the HMAC key that the CA has given you")
     return text
+
+
+KeyId = Annotated[
+    str, fitting(_KEY_ID, "is not a key ID", "copy the one that the CA has given you")
+]
 
 
 class ExternalAccountSection(Section):
     """An account that you already have at the CA (RFC 8555 §7.3.4)."""
 
-    key_id: Annotated[
-        str, fitting(_KEY_ID, "is not a key ID", "copy the one that the CA has given you")
-    ] = Field(description="the key ID that the CA has given you")
+    key_id: KeyId = Field(description="the key ID that the CA has given you")
     key: Annotated[SecretText, AfterValidator(_validate_mac_key)] = Field(
         repr=False, description="its HMAC key; only edges use it"
     )
+
+
+class EdgeAccountSection(Section):
+    """The external account key of one edge."""
+
+    key_id: KeyId = Field(description="the key ID that the CA has given you")
+    key_file: FilePath = Field(description="the file with its HMAC key; only this edge reads it")
 
 
 class AcmeSection(Section):
@@ -57,6 +70,12 @@ class AcmeSection(Section):
     )
     external_account: ExternalAccountSection | None = Field(
         None, description="external account binding, which some CAs require"
+    )
+    edge_accounts: Annotated[dict[Name, EdgeAccountSection], MaxLen(EDGE_ACCOUNTS_MAX)] = Field(
+        {},
+        description=(
+            "replaces `external_account` for these edges, if the CA binds a key to one account"
+        ),
     )
     profile: Name | None = Field(
         None,

@@ -52,6 +52,11 @@ def check_acme(document: Document, config: Config) -> None:
         message = "admin addresses have no names for which to order certificates"
         document.add_at(("admin", "tls", "certificates"), message, "name the files")
 
+    for edge in config.acme.edge_accounts:
+        if config.edges and edge not in config.edges and not document.any_invalid_in(("edges",)):
+            message = f"there is no edge {edge!r}"
+            document.add_at(("acme", "edge_accounts", edge), message, "use a name from `edges`")
+
     regions = automatic_regions(config)
     if not regions and not has_automatic_front_door(config):
         return

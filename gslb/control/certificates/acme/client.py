@@ -1,7 +1,7 @@
 """Speaks ACME (RFC 8555) with a certificate authority, by way of certbot's library.
 
 All methods block, so the issuer calls them in a thread. None of them waits for the CA to make
-progress. Only the edge that orders imports this module.
+progress. Only edges with automatic certificates import this module.
 """
 
 from __future__ import annotations
@@ -10,8 +10,10 @@ import base64
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
+from pathlib import Path
 from typing import Any, cast
 from urllib.parse import urlsplit
 
@@ -25,8 +27,14 @@ from requests.adapters import HTTPAdapter
 from gslb import __version__
 from gslb.common.outbound import proxy_for
 from gslb.common.text import one_line, quoted
-from gslb.config.schema.acme import AcmeSection
-from gslb.control.certificates.acme.models import OrderError, RenewalWindow
+from gslb.config.load import SECRET_BYTES_MAX, read_text
+from gslb.config.schema.acme import AcmeSection, is_mac_key
+from gslb.control.certificates.acme.models import (
+    AccountRefused,
+    OrderError,
+    OrderProgress,
+    RenewalWindow,
+)
 from gslb.http.tls.outbound import tls_context
 
 TIMEOUT_S = 20
@@ -118,8 +126,25 @@ class _Network(client.ClientNetwork):
         return super().post(*args, **kwargs)
 
 
+@dataclass(slots=True)
+class AcmeOrder:
+    """An order in progress.
+
+    Attributes:
+        url: Where it is polled.
+        text: The text of its TXT record; "" if none is needed.
+        unanswered: Its challenge, if the next step is to answer that.
+        is_answered: Whether the CA has confirmed an answer.
+    """
+
+    url: str
+    text: str = ""
+    unanswered: messages.ChallengeBody | None = None
+    is_answered: bool = False
+
+
 class AcmeClient:
-    """A session with the CA, for one order at a time. All methods raise OrderError.
+    """A session with the CA, for one call at a time. All methods raise OrderError.
 
     Args:
         settings: The section `acme`.
@@ -133,18 +158,16 @@ class AcmeClient:
         with self._explained(affects_all=True):
             self._directory = client.ClientV2.get_directory(settings.directory, self._network)
         self._acme = client.ClientV2(self._directory, self._network)
-        self._order_url = ""
-        self._unanswered: messages.ChallengeBody | None = None
 
-    def register(self) -> None:
-        """Create the account of this key, or find it."""
+    def register(self, edge: str = "") -> None:
+        """Create the account of this key, or find it. Raises AccountRefused if the CA objects."""
         if self._network.account is not None:
             return
-        with self._explained(affects_all=True):
+        with self._explained(affects_all=True, refusal=AccountRefused):
             registration = messages.NewRegistration.from_data(
                 email=self._settings.email,
                 terms_of_service_agreed=self._settings.agree_to_terms,
-                external_account_binding=self._binding(),
+                external_account_binding=self._binding(edge),
             )
             try:
                 self._acme.new_account(registration)
@@ -169,14 +192,18 @@ class AcmeClient:
             self._post(url, messages.UpdateRegistration(status="deactivated"))
         return True
 
-    def _binding(self) -> dict[str, Any] | None:
-        external = self._settings.external_account
-        if external is None:
-            if self._acme.external_account_required():
-                raise OrderError(f"{self._host} requires acme.external_account", affects_all=True)
+    def _binding(self, edge: str) -> dict[str, Any] | None:
+        if own := self._settings.edge_accounts.get(edge):
+            key_id, key = own.key_id, _read_mac_key(own.key_file)
+        elif shared := self._settings.external_account:
+            key_id, key = shared.key_id, shared.key
+        elif self._acme.external_account_required():
+            text = f"{self._host} requires acme.external_account or acme.edge_accounts"
+            raise AccountRefused(text, affects_all=True)
+        else:
             return None
         return messages.ExternalAccountBinding.from_data(
-            self._key().public_key(), external.key_id, external.key, self._directory
+            self._key().public_key(), key_id, key, self._directory
         )
 
     def _key(self) -> jwk.JWK:
@@ -184,19 +211,23 @@ class AcmeClient:
 
     # Orders
 
-    def begin(self, name: str, replaced_chain: str) -> str:
-        """Create an order, and return the text of its TXT record; "" if none is needed."""
+    def begin(self, name: str, replaced_chain: str) -> AcmeOrder:
+        """Create an order. The CA may reuse an authorization that is valid or being validated."""
         with self._explained():
             response = self._new_order(name, replaced_chain)
-            self._order_url = response.headers["Location"]
-            self._unanswered = None
+            order = AcmeOrder(response.headers["Location"])
             authorization = self._authorization(messages.Order.from_json(response.json()))
-            if authorization.status == messages.STATUS_VALID:
-                return ""
-            for challenge in authorization.challenges:
-                if isinstance(challenge.chall, challenges.DNS01):
-                    self._unanswered = challenge
-                    return challenge.chall.validation(self._key())
+            if authorization.status != messages.STATUS_VALID:
+                challenge = self._dns_challenge(authorization)
+                order.text = challenge.chall.validation(self._key())
+                if challenge.status == messages.STATUS_PENDING:
+                    order.unanswered = challenge
+        return order
+
+    def _dns_challenge(self, authorization: messages.Authorization) -> messages.ChallengeBody:
+        for challenge in authorization.challenges:
+            if isinstance(challenge.chall, challenges.DNS01):
+                return challenge
         raise OrderError(f"{self._host} offers no DNS challenge")
 
     def _new_order(self, name: str, replaced_chain: str) -> requests.Response:
@@ -213,33 +244,59 @@ class AcmeClient:
                     raise
         return self._post(url, order)
 
-    def advance(self, request: bytes) -> tuple[str, float]:
-        """Take the next step of the order, once the TXT record is served.
+    def advance(self, order: AcmeOrder, request: bytes) -> OrderProgress:
+        """Take the next step of an order, once the TXT record is served.
+
+        After a failure, the next call asks for the state, since the CA may have got the request.
 
         Args:
+            order: The result of `begin`.
             request: The certificate signing request, in PEM.
-
-        Returns:
-            The chain, or "" if it isn't issued yet; and the time that the CA wants us to wait.
         """
         with self._explained():
-            if self._unanswered is not None:
-                response = self._unanswered.chall.response(self._key())
-                self._post(self._unanswered.uri, response)
-                self._unanswered = None
-                return "", self._network.retry_after_s
+            if order.unanswered is not None:
+                return self._answer(order, order.unanswered)
 
-            order = messages.Order.from_json(self._post(self._order_url).json())
-            if order.status == messages.STATUS_READY:
+            state = messages.Order.from_json(self._post(order.url).json())
+            if state.status == messages.STATUS_PENDING and order.text:
+                return self._follow_challenge(order, state)
+            if state.status == messages.STATUS_READY:
                 finalization = messages.CertificateRequest(csr=x509.load_pem_x509_csr(request))
-                order = messages.Order.from_json(self._post(order.finalize, finalization).json())
-            if order.status == messages.STATUS_VALID and order.certificate:
-                return self._post(order.certificate).text, 0.0
-            if order.status == messages.STATUS_INVALID:
-                reasons = [challenge.error for challenge in self._authorization(order).challenges]
+                state = messages.Order.from_json(self._post(state.finalize, finalization).json())
+            if state.status == messages.STATUS_VALID and state.certificate:
+                return OrderProgress(self._post(state.certificate).text)
+            if state.status == messages.STATUS_INVALID:
+                reasons = [challenge.error for challenge in self._authorization(state).challenges]
                 unexplained = OrderError(f"{self._host} has rejected the order without a reason")
-                raise next(filter(None, [*reasons, order.error]), unexplained)
-            return "", self._network.retry_after_s
+                raise next(filter(None, [*reasons, state.error]), unexplained)
+            return OrderProgress("", self._network.retry_after_s)
+
+    def _answer(self, order: AcmeOrder, challenge: messages.ChallengeBody) -> OrderProgress:
+        order.unanswered = None
+        self._post(challenge.uri, challenge.chall.response(self._key()))
+        order.is_answered = True
+        return OrderProgress("", self._network.retry_after_s)
+
+    def _follow_challenge(self, order: AcmeOrder, state: messages.Order) -> OrderProgress:
+        """Read why a validation has failed, and have it repeated (RFC 8555 §8.2).
+
+        A challenge that is `processing` is repeated by the CA. step-ca leaves it `pending` with
+        an error, and looks again only after another answer.
+        """
+        retry_after_s = self._network.retry_after_s
+        authorization = self._authorization(state)
+        retry_after_s = max(retry_after_s, self._network.retry_after_s)
+        if authorization.status != messages.STATUS_PENDING:
+            return OrderProgress("", retry_after_s)
+        challenge = self._dns_challenge(authorization)
+        if challenge.status == messages.STATUS_PENDING and (
+            challenge.error or not order.is_answered
+        ):
+            order.unanswered = challenge
+        if challenge.error is None:
+            return OrderProgress("", retry_after_s)
+        text = f"{self._host} can't validate the challenge: {_reason(challenge.error)}"
+        return OrderProgress("", retry_after_s, text)
 
     def _authorization(self, order: messages.Order) -> messages.Authorization:
         [url] = order.authorizations
@@ -292,8 +349,10 @@ class AcmeClient:
                     raise
 
     @contextmanager
-    def _explained(self, *, affects_all: bool = False) -> Iterator[None]:
-        """Convert the exceptions of the library to OrderError."""
+    def _explained(
+        self, *, affects_all: bool = False, refusal: type[OrderError] = OrderError
+    ) -> Iterator[None]:
+        """Convert the exceptions of the library to OrderError; to `refusal` for a status 4xx."""
         network = self._network
         network.status = 0
         network.retry_after_s = 0.0
@@ -301,26 +360,47 @@ class AcmeClient:
             yield
         except requests.exceptions.SSLError as error:
             text = f"TLS with {self._host} fails; a private CA needs acme.ca: {_root_cause(error)}"
-            raise OrderError(text, affects_all=True) from error
+            raise OrderError(text, affects_all=True, is_temporary=True) from error
         except requests.exceptions.InvalidSchema as error:
             raise OrderError(f"{self._host} names a URL without HTTPS", affects_all=True) from error
         except requests.exceptions.JSONDecodeError as error:
             raise OrderError(f"{self._host} doesn't respond with JSON", affects_all=True) from error
         except OSError as error:
             text = f"{self._host} can't be reached: {_root_cause(error)}"
-            raise OrderError(text, affects_all=True) from error
+            raise OrderError(text, affects_all=True, is_temporary=True) from error
         except _MALFORMED as error:
             if isinstance(error, messages.Error):
-                kind = str(error.typ).rpartition(":")[2]
-                text = f"refuses: {_excerpt(f'{kind}: {error.detail or error.title}')}"
+                text = f"refuses: {_reason(error)}"
             elif network.status >= HTTPStatus.BAD_REQUEST:
                 text = f"responds with status {network.status}"
             else:
                 text = f"sends an invalid response: {_excerpt(error)}"
-            affects_all = affects_all or network.status >= HTTPStatus.INTERNAL_SERVER_ERROR
-            raise OrderError(
-                f"{self._host} {text}", network.retry_after_s, affects_all=affects_all
+            has_failed = network.status >= HTTPStatus.BAD_REQUEST
+            is_down = network.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+            # That of a successful poll is no limit, even if the order in it is invalid.
+            retry_after_s = network.retry_after_s if has_failed else 0.0
+            is_limited = network.status == HTTPStatus.TOO_MANY_REQUESTS and retry_after_s > 0
+            raise (refusal if has_failed and not is_down else OrderError)(
+                f"{self._host} {text}",
+                retry_after_s,
+                affects_all=affects_all or is_down,
+                is_temporary=is_down or is_limited,
             ) from error
+
+
+def _read_mac_key(path: str) -> str:
+    try:
+        key = read_text(Path(path), SECRET_BYTES_MAX).removeprefix("\ufeff").strip()
+    except ValueError as error:
+        raise AccountRefused(f"acme.edge_accounts: {error}", affects_all=True) from None
+    if not is_mac_key(key):
+        raise AccountRefused(f"acme.edge_accounts: {path} has no key in Base64", affects_all=True)
+    return key
+
+
+def _reason(problem: messages.Error) -> str:
+    kind = str(problem.typ).rpartition(":")[2]
+    return _excerpt(f"{kind}: {problem.detail or problem.title}")
 
 
 def _root_cause(error: BaseException) -> str:

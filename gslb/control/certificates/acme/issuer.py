@@ -1,8 +1,10 @@
-"""Orders and renews certificates at an edge, one at a time.
+"""Orders and renews certificates at an edge.
 
 Every edge has this component; peers.py decides which of them acts. An order is recorded on disk
 and reported to the other edges before it is placed. So the pause after it also holds if this edge
-crashes or another one takes over.
+crashes or another one takes over. Orders follow each other, but a slow one goes on beside the next.
+
+Every edge registers its account after a start, so that a refusal shows before its turn comes.
 
 A certificate whose key has leaked is revoked only when the nodes have switched to its replacement.
 Otherwise clients that check revocations would be refused, for as long as the order fails.
@@ -31,6 +33,7 @@ from gslb.control.certificates.acme.challenges import Address, DnsChallenges
 from gslb.control.certificates.acme.component import AutomaticCertificates
 from gslb.control.certificates.acme.models import (
     ISSUER,
+    AccountRefused,
     CertificateChain,
     DeactivationRequest,
     DeactivationResponse,
@@ -47,7 +50,12 @@ from gslb.control.certificates.acme.models import (
     SavedOrders,
     digest_of,
 )
-from gslb.control.certificates.acme.problems import failed_orders, failed_revocations
+from gslb.control.certificates.acme.polling import OrderPoller
+from gslb.control.certificates.acme.problems import (
+    failed_orders,
+    failed_revocations,
+    refused_account,
+)
 from gslb.control.cluster.members import DISCOVERY_S, Members
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused, TlsError
@@ -61,9 +69,7 @@ if TYPE_CHECKING:
 
 TICK_S = 0.5
 CALL_MAX_S = 90.0  # for a few requests to the CA
-ORDER_MAX_S = 300.0  # from the answer to the challenge until the certificate
-POLL_MIN_S = 0.5  # the pause between two polls of an order grows from this to POLL_MAX_S
-POLL_MAX_S = 5.0
+HEAD_START_S = 10.0  # how long an order may keep the next one waiting
 RESULTS = ("issued", "failed")
 
 T = TypeVar("T")
@@ -73,7 +79,7 @@ log = logging.getLogger("gslb.certificates")
 
 def connect(settings: AcmeSection, account_key: str) -> AcmeClient:
     """Open a session with the CA. The simulator replaces this function."""
-    from gslb.control.certificates.acme.client import AcmeClient  # noqa: PLC0415 - only the ordering edge needs it
+    from gslb.control.certificates.acme.client import AcmeClient  # noqa: PLC0415 - most nodes never need it
 
     return AcmeClient(settings, account_key)
 
@@ -87,8 +93,10 @@ class _Setback:
     until: float = -math.inf
 
     def repeated(self, error: OrderError) -> _Setback:
-        pause_s = schedule.check_pause_s(self.count + 1, error.retry_after_s)
-        return _Setback(str(error), self.count + 1, time.monotonic() + pause_s)
+        is_refusal = isinstance(error, AccountRefused)
+        pause = schedule.account_pause_s if is_refusal else schedule.check_pause_s
+        pause_s = pause(self.count + 1, error.retry_after_s)
+        return _Setback(str(error), self.count + 1, max(self.until, time.monotonic() + pause_s))
 
 
 @dataclass(slots=True)
@@ -143,11 +151,16 @@ class CertificateIssuer(Component):
 
         self._renewals: dict[str, _Renewal] = {}
         self._outage = _Setback()  # of the CA
+        self._refusal = _Setback()  # of the account
+        self._acme: AcmeSection | None = None  # to which the refusal and the registration belong
+        self._is_registered = False
         self._unrevoked = _Setback()
         self._in_use_until: dict[tuple[str, int], float] = {}  # of the leaks that are replaced
         self._session: tuple[AcmeSection, AcmeClient] | None = None
         self._executor = SerialExecutor("acme")
-        self._is_busy = False
+        self._calling = asyncio.Lock()
+        self._poller = OrderPoller()
+        self._ordering: set[str] = set()
         self._is_stuck = False
         self._results = Counter[str]()
 
@@ -157,6 +170,10 @@ class CertificateIssuer(Component):
         account = acme.external_account.key_id if acme.external_account else ""
         settings = digest_of(f"{self._source} {acme.email} {account}")
         names = self._certificates.names
+        if acme != self._acme:
+            self._acme = acme
+            self._refusal = _Setback()
+            self._is_registered = False
         if settings != self._settings:
             self._settings = settings
             self._attempts = {}
@@ -225,7 +242,12 @@ class CertificateIssuer(Component):
         if renewal.is_urgent:
             return 0.0
         after_order_s = schedule.remaining_pause_s(self._attempt(name), self._context.unix_s())
-        return max(after_order_s, renewal.delegation.until - now, self._outage.until - now)
+        return max(after_order_s, renewal.delegation.until - now, self._resumes_at - now)
+
+    @property
+    def _resumes_at(self) -> float:
+        """When this edge may use its account again, on the monotonic clock."""
+        return max(self._outage.until, self._refusal.until, self._poller.quiet_until)
 
     def _may_order(self, name: str, now: float) -> bool:
         """Return whether no pause is running, and no newer certificate is on its way."""
@@ -253,23 +275,31 @@ class CertificateIssuer(Component):
 
     async def run(self) -> None:
         await self._has_names.wait()
-        while True:
-            if not await self._step(time.monotonic()):
-                await asyncio.sleep(TICK_S)
+        async with asyncio.TaskGroup() as orders:
+            while True:
+                await self._register_early(time.monotonic())
+                if entry := await self._step(time.monotonic()):
+                    self._ordering.add(entry.name)
+                    order = orders.create_task(self._obtain(entry))
+                    await asyncio.wait([order], timeout=HEAD_START_S)
+                else:
+                    await asyncio.sleep(TICK_S)
 
     async def stop(self) -> None:
         self._executor.shutdown(wait=False, cancel_futures=True)
 
-    async def _step(self, now: float) -> bool:
-        """Do the most urgent piece of work, and return whether an order was tried."""
+    async def _step(self, now: float) -> AutomaticName | None:
+        """Do the most urgent piece of work, or return the name to order."""
         self._merge_attempts()
         if not self._is_informed(now):
-            return False
+            return None
         await self._revoke_next(now)
-        due = self._due_names()
+        due = [name for name in self._due_names() if name not in self._ordering]
         ready = [name for name in due if self._may_order(name, now)]
         has_setback = any(self._renewal(name).delegation.until > now for name in due)
-        self._is_stuck = self._outage.until > now or (has_setback and not ready)
+        self._is_stuck = (
+            self._outage.until > now or bool(self._refusal.error) or (has_setback and not ready)
+        )
 
         # Names that have failed come last, so that they can't hold up the others.
         ready.sort(
@@ -278,21 +308,36 @@ class CertificateIssuer(Component):
         name = next(filter(self._is_own_turn, ready), None)
         try:
             if name is not None and not self._needs_window(name, now):
-                await self._obtain(self._certificates.names[name])
-                return True
+                return self._certificates.names[name]
             for candidate in [name] if name else self._certificates.names:
                 if self._needs_window(candidate, now) and self._is_own_turn(candidate):
                     await self._fetch_window(candidate)
                     break
         except OrderError as error:
             self._record_outage(error)
-        return False
+        return None
+
+    async def _register_early(self, now: float) -> None:
+        if self._certificates.names and not self._is_registered and now >= self._resumes_at:
+            try:
+                await self._register()
+            except OrderError as error:
+                self._record_outage(error)
 
     def _record_outage(self, error: OrderError) -> None:
-        if str(error) != self._outage.error:
+        if str(error) not in {self._outage.error, self._refusal.error}:
             emit(log, "certificate", "CA", "unusable", f"the CA can't be used: {error}")
-        self._outage = self._outage.repeated(error)
+        if isinstance(error, AccountRefused):
+            self._refusal = self._refusal.repeated(error)
+            self._outage = _Setback()
+            self._is_registered = False
+        else:
+            self._outage = self._outage.repeated(error)
         self._session = None
+
+    def _end_outage(self) -> None:
+        """Note that the CA works. A pause runs on: another order may have been told to wait."""
+        self._outage = _Setback(until=self._outage.until)
 
     def _needs_window(self, name: str, now: float) -> bool:
         held = self._certificates.newest.get(name)
@@ -314,17 +359,16 @@ class CertificateIssuer(Component):
         except OrderError as error:
             log.warning("can't ask when to renew the certificate for %s: %s", name, error)
         renewal.ask_at = time.monotonic() + schedule.window_check_interval_s(renewal.window)
-        self._outage = _Setback()
+        self._end_outage()
 
     # Orders
 
     async def _obtain(self, entry: AutomaticName) -> None:
-        """Verify the delegation, and then order. Raises OrderError if the CA can't be used."""
+        """Verify the delegation, and then order. The name is in `_ordering` until that ends."""
         name = entry.name
         renewal = self._renewal(name)
         is_urgent = renewal.is_urgent
         renewal.is_urgent = False
-        self._is_busy = True
         self._members.own_changed.send()
         try:
             try:
@@ -335,8 +379,9 @@ class CertificateIssuer(Component):
                 renewal.delegation = renewal.delegation.repeated(error)
                 return
             renewal.delegation = _Setback()
-            ca = await self._connect()
-            await self._call(ca.register)
+            if not is_urgent and time.monotonic() < self._resumes_at:
+                return
+            ca = await self._register()
 
             # The other edges have had time to report what they are doing.
             self._merge_attempts()
@@ -346,8 +391,10 @@ class CertificateIssuer(Component):
             has_turn = not peers.must_yield(self._context.node, others)
             if is_urgent or (has_turn and self._may_order(name, time.monotonic())):
                 await self._order(ca, entry, servers, renewal)
+        except OrderError as error:
+            self._record_outage(error)
         finally:
-            self._is_busy = False
+            self._ordering.remove(name)
 
     async def _order(
         self, ca: AcmeClient, entry: AutomaticName, servers: list[Address], renewal: _Renewal
@@ -357,7 +404,7 @@ class CertificateIssuer(Component):
         attempt = schedule.started(self._attempt(name), renewal.version, self._context.unix_s())
         self._record(name, attempt)
         try:
-            new = await self._issue(ca, entry, servers)
+            new = await self._issue(ca, entry, servers, renewal)
         except OrderError as error:
             self._results["failed"] += 1
             self._record(
@@ -370,7 +417,7 @@ class CertificateIssuer(Component):
                 raise
             return
         self._results["issued"] += 1
-        self._outage = _Setback()
+        self._end_outage()
         text = f"obtained the certificate {new.info.label}"
         emit(log, "certificate", name, "issued", text, level=logging.INFO)
         self._certificates.add([new])
@@ -382,7 +429,7 @@ class CertificateIssuer(Component):
             ).error = "the new one is already due for renewal: is the clock right?"
 
     async def _issue(
-        self, ca: AcmeClient, entry: AutomaticName, servers: list[Address]
+        self, ca: AcmeClient, entry: AutomaticName, servers: list[Address], renewal: _Renewal
     ) -> HeldCertificate:
         """Lead one order to its checked certificate, which has a new key. Raises OrderError."""
         from gslb.control.certificates.acme import envelopes  # noqa: PLC0415 - 17 MB that others do not need
@@ -392,9 +439,16 @@ class CertificateIssuer(Component):
         old = self._certificates.newest.get(name)
         replaced_chain = old.public.chain if old and old.public.source == source else ""
         key, request = envelopes.new_request(name)
-        text = await self._call(partial(ca.begin, name, replaced_chain))
-        async with self._challenges.answered(entry, text, servers):
-            chain = await self._poll(partial(ca.advance, request))
+        order = await self._call(partial(ca.begin, name, replaced_chain))
+
+        def show(error: str) -> None:
+            if error != renewal.error:
+                renewal.error = error
+                self._log_failure(name, OrderError(error))
+
+        async with self._challenges.answered(entry, order.text, servers):
+            advance = partial(self._call, partial(ca.advance, order, request))
+            chain = await self._poller.wait_for_chain(advance, show)
         try:
             info = envelopes.check_chain(name, chain, key)
         except TlsError as error:
@@ -405,20 +459,6 @@ class CertificateIssuer(Component):
             )
         version = schedule.new_version(chain, info, self._certificates.version_of(name))
         return HeldCertificate(CertificateChain(name, version, source, chain), key, info)
-
-    async def _poll(self, advance: Callable[[], tuple[str, float]]) -> str:
-        deadline = time.monotonic() + ORDER_MAX_S
-        pause_s = POLL_MIN_S
-        while True:
-            chain, retry_after_s = await self._call(advance)
-            if chain:
-                return chain
-            wait_s = max(pause_s, retry_after_s)
-            if time.monotonic() + wait_s > deadline:
-                text = f"the CA hasn't issued it within {ORDER_MAX_S:.0f} s"
-                raise OrderError(text, retry_after_s)
-            await asyncio.sleep(wait_s)
-            pause_s = min(1.25 * pause_s, POLL_MAX_S)
 
     def _record(self, name: str, attempt: OrderAttempt) -> None:
         self._attempts[name] = attempt
@@ -492,12 +532,22 @@ class CertificateIssuer(Component):
             )
         return self._session[1]
 
+    async def _register(self) -> AcmeClient:
+        """Return a session that has an account. Raises OrderError."""
+        settings = self._acme
+        ca = await self._connect()
+        await self._call(partial(ca.register, self._context.node))
+        if not self._is_registered and settings == self._acme:
+            self._is_registered = True
+            self._outage = self._refusal = _Setback()
+        return ca
+
     async def _call(self, work: Callable[[], T]) -> T:
         """Run blocking requests to the CA in a thread."""
         # The CA limits accounts and orders, so a crash must not lose the key or the last attempt.
         await self._context.directory.wait_until_saved("acme")
         try:
-            async with asyncio.timeout(CALL_MAX_S):
+            async with self._calling, asyncio.timeout(CALL_MAX_S):
                 return await asyncio.get_running_loop().run_in_executor(self._executor, work)
         except TimeoutError:
             # The thread may hang on a response that trickles in, so later calls get another one.
@@ -522,7 +572,7 @@ class CertificateIssuer(Component):
             ISSUER.name: {
                 "settings": self._settings,
                 "attempts": attempts,
-                "is_busy": self._is_busy,
+                "is_busy": bool(self._ordering),
                 "is_stuck": self._is_stuck,
             }
         }
@@ -601,10 +651,11 @@ class CertificateIssuer(Component):
         if self._is_cut_off:
             return "Redis is unreachable"
         renewal = self._renewal(name)
-        if error := renewal.delegation.error or self._outage.error or renewal.error:
+        unusable = self._outage.error or self._refusal.error
+        if error := renewal.delegation.error or unusable or renewal.error:
             return error
         issuers = (peer.issuer for peer in self._certificates.peers)
-        is_in_progress = self._is_busy or any(issuer and issuer.is_busy for issuer in issuers)
+        is_in_progress = self._ordering or any(issuer and issuer.is_busy for issuer in issuers)
         if self._attempt(name).failures and not is_in_progress and self._is_own_turn(name):
             return "its last order has failed, or was interrupted; the history has the reason"
         return ""
@@ -615,12 +666,19 @@ class CertificateIssuer(Component):
             yield from failed_orders(errors)
         unrevoked = [name for (name, _), leak in self._leaks.items() if not leak.is_revoked]
         yield from failed_revocations(unrevoked, self._unrevoked.error)
+        yield from refused_account(self._context.node, self._account_error)
+
+    @property
+    def _account_error(self) -> str:
+        return self._refusal.error if self._certificates.names else ""
 
     def describe(self) -> IssuerStatus:
         now = time.monotonic()
         orders = [
             PendingOrder(
-                name=name, error=self._error(name), retry_in_s=math.ceil(self._pause_s(name, now))
+                name=name,
+                error=self._error(name),
+                retry_in_s=0 if name in self._ordering else math.ceil(self._pause_s(name, now)),
             )
             for name in self._due_names()
         ]
@@ -633,7 +691,7 @@ class CertificateIssuer(Component):
             )
             for (name, version), leak in self._leaks.items()
         ]
-        return IssuerStatus(orders, leaks)
+        return IssuerStatus(orders, leaks, self._account_error)
 
     def gauge(self, put: Callable[..., None]) -> None:
         for result in RESULTS:

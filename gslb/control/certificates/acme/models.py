@@ -39,12 +39,39 @@ class OrderError(GslbError):
     Attributes:
         retry_after_s: How long the CA has asked us to wait; 0 if it hasn't.
         affects_all: Whether other names would fail, too, as when the CA is down.
+        is_temporary: Whether the same request may succeed later.
     """
 
-    def __init__(self, text: str, retry_after_s: float = 0.0, *, affects_all: bool = False) -> None:
+    def __init__(
+        self,
+        text: str,
+        retry_after_s: float = 0.0,
+        *,
+        affects_all: bool = False,
+        is_temporary: bool = False,
+    ) -> None:
         super().__init__(text)
         self.retry_after_s = retry_after_s
         self.affects_all = affects_all
+        self.is_temporary = is_temporary
+
+
+class AccountRefused(OrderError):
+    """This edge gets no account at the CA, which an operator must probably repair."""
+
+
+class OrderProgress(NamedTuple):
+    """The state of an order that hasn't failed.
+
+    Attributes:
+        chain: The certificates in PEM; "" if they aren't issued yet.
+        retry_after_s: When the CA expects news; 0 if it doesn't say.
+        error: Why the last validation of its challenge has failed; "" if none has.
+    """
+
+    chain: str = ""
+    retry_after_s: float = 0.0
+    error: str = ""
 
 
 class RenewalWindow(NamedTuple):
@@ -255,6 +282,9 @@ class IssuerStatus:
 
     certificate_orders: Sequence[PendingOrder] = ()
     leaked_certificates: Sequence[LeakedCertificate] = ()
+    acme_account_error: Annotated[
+        str, doc("why the CA refuses this edge an account; empty if it doesn't")
+    ] = ""
 
 
 class RenewalRequest(StrictModel):

@@ -31,6 +31,15 @@ def failed_orders(errors: Mapping[str, str]) -> Iterator[Problem]:
         )
 
 
+def refused_account(edge: str, error: str) -> Iterator[Problem]:
+    """Report an edge that couldn't renew certificates, even while another one does."""
+    if error:
+        headline = f"{edge} can't order certificates, because it gets no account at the CA"
+        yield Problem(
+            "certificate_renewal", Subject(node=edge, aspect="account"), headline, (error,)
+        )
+
+
 def failed_revocations(names: Sequence[str], error: str) -> Iterator[Problem]:
     """Report the leaked certificates that the CA hasn't revoked."""
     if names and error:

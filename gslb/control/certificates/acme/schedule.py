@@ -20,6 +20,8 @@ POSTDATED_MAX_S = DAY_S
 ORDER_PAUSES_S = (MINUTE_S, 4 * MINUTE_S, 16 * MINUTE_S, HOUR_S, 3 * HOUR_S, 6 * HOUR_S)
 # The pauses after failures that cost nothing at the CA: it is down, or the delegation is missing.
 CHECK_PAUSES_S = (5, 10, 20, 40, 80, 160, 300)
+# The pauses after the CA has refused an account.
+ACCOUNT_PAUSES_S = (MINUTE_S, 4 * MINUTE_S, 16 * MINUTE_S, HOUR_S)
 RETRY_AFTER_MAX_S = 7 * DAY_S  # the longest window of Let's Encrypt's limits
 # The pause after a successful order, in case the CA wants each new certificate renewed at once.
 SUCCESS_PAUSE_S = HOUR_S
@@ -108,6 +110,11 @@ def remaining_pause_s(attempt: OrderAttempt, now: float) -> float:
 def check_pause_s(failures: int, retry_after_s: float = 0.0) -> float:
     """Return the pause after so many failures in a row that were not those of an order."""
     return max(_pause_s(CHECK_PAUSES_S, failures), min(retry_after_s, DAY_S))
+
+
+def account_pause_s(failures: int, retry_after_s: float) -> float:
+    """Return the pause after so many refusals of an account in a row."""
+    return max(_pause_s(ACCOUNT_PAUSES_S, failures), min(retry_after_s, RETRY_AFTER_MAX_S))
 
 
 def _pause_s(pauses_s: tuple[int, ...], failures: int) -> int:

@@ -7,10 +7,11 @@ import ssl
 import pytest
 from cryptography import x509
 
-from gslb.config.schema.acme import AcmeSection
+from gslb.config.schema.acme import AcmeSection, EdgeAccountSection
 from gslb.control.certificates.acme.client import DETAIL_MAX, RESPONSE_MAX_BYTES, AcmeClient
-from gslb.control.certificates.acme.envelopes import account_key_of, new_key
-from gslb.control.certificates.acme.models import OrderError
+from gslb.control.certificates.acme.envelopes import account_key_of, new_key, new_request
+from gslb.control.certificates.acme.models import AccountRefused, OrderError
+from tests.support.clusters.automatic_certificates import MAC_KEY
 from tests.support.clusters.sandbox import free_port, until
 from tests.support.http.http_stub import StubHandler, http_stub
 from tests.support.tls.certificates import Authority
@@ -23,7 +24,10 @@ class Handler(StubHandler):
         self.server.requests.append((self.path, body))
         status, document = self.server.responses.get(self.path.split("/")[1], (200, {}))
         data = b"" if self.command == "HEAD" else json.dumps(document).encode()
-        self.reply(status, data, {"Replay-Nonce": "AAAA", "Retry-After": "7200"})
+        location = f"http://127.0.0.1:{self.server.server_port}/order"
+        self.reply(
+            status, data, {"Replay-Nonce": "AAAA", "Retry-After": "7200", "Location": location}
+        )
 
     do_GET = do_HEAD = do_POST = respond  # noqa: N815 - the names of http.server
 
@@ -62,6 +66,75 @@ def test_the_window_is_read_and_a_limited_renewal_waits(stub, tmp_path):
     assert (caught.value.retry_after_s, caught.value.affects_all) == (7200, False)
     order = json.loads(decoded(json.loads(stub.requests[-1][1])["payload"]))
     assert order["replaces"] == identifier
+
+
+class ScriptedOrder:
+    """An order at the stub, whose state the test sets."""
+
+    def __init__(self, stub, challenge="pending"):
+        self.stub = stub
+        self.set("pending", challenge)
+        stub.responses["newOrder"] = 201, stub.responses["order"][1]
+        self.client = connect(stub.server_port)
+        self.order = self.client.begin("a.test", "")
+
+    def set(self, status, challenge, **more):
+        base = f"http://127.0.0.1:{self.stub.server_port}"
+        dns = {"type": "dns-01", "url": f"{base}/challenge", "token": "t" * 43, "status": challenge}
+        urls = {"authorizations": [f"{base}/authorization"], "finalize": f"{base}/finalize"}
+        self.stub.responses |= {
+            "order": (200, {"status": status} | urls),
+            "authorization": (200, {"status": "pending", "challenges": [dns | more]}),
+        }
+
+    def advance(self, times=1):
+        request = new_request("a.test")[1]
+        return [self.client.advance(self.order, request) for _ in range(times)][-1]
+
+    def count(self, path):
+        return [requested for requested, _ in self.stub.requests].count(path)
+
+
+DNS_ERROR = {"type": "urn:ietf:params:acme:error:dns", "detail": "no TXT"}
+
+
+@pytest.mark.parametrize(("status", "answers"), [("pending", 2), ("processing", 1)])
+def test_a_failed_validation_is_shown_and_repeated_unless_the_ca_does_that(stub, status, answers):
+    order = ScriptedOrder(stub)
+    assert order.advance(3).error == ""
+    assert order.count("/challenge") == 1
+    order.set("pending", status, error=DNS_ERROR)
+    assert "dns: no TXT" in order.advance().error
+    order.advance()
+    assert order.count("/challenge") == answers
+
+
+def test_a_reused_challenge_that_is_being_validated_is_served_but_not_answered(stub):
+    order = ScriptedOrder(stub, "processing")
+    order.advance(2)
+    assert order.order.text
+    assert order.count("/challenge") == 0
+
+
+@pytest.mark.parametrize(("status", "answers"), [("pending", 2), ("processing", 1)])
+def test_an_answer_without_a_response_is_repeated_only_if_it_was_lost(stub, status, answers):
+    order = ScriptedOrder(stub)
+    stub.responses["challenge"] = 503, {}
+    with pytest.raises(OrderError) as caught:
+        order.advance()
+    assert (caught.value.is_temporary, caught.value.retry_after_s) == (True, 7200)
+    del stub.responses["challenge"]
+    order.set("pending", status)
+    order.advance(3)
+    assert order.count("/challenge") == answers
+
+
+def test_the_retry_after_of_a_poll_doesnt_postpone_the_order_after_an_invalid_one(stub):
+    order = ScriptedOrder(stub)
+    order.set("invalid", "invalid", error=DNS_ERROR)
+    with pytest.raises(OrderError, match="no TXT") as caught:
+        order.advance(2)
+    assert (caught.value.is_temporary, caught.value.retry_after_s) == (False, 0)
 
 
 @pytest.mark.parametrize(
@@ -130,3 +203,32 @@ def test_the_key_of_a_node_is_enough_to_deactivate_its_account(tmp_path):
         assert other.begin("a.test", "")
         with pytest.raises(OrderError, match="deactivated"):
             thief.begin("a.test", "")
+
+
+@pytest.mark.needs("pebble")
+def test_an_edge_registers_with_its_own_external_key(tmp_path):
+    texts = {"good": f"\ufeff{MAC_KEY}\r\n", "wrong": "w" * 64, "garbled": "not a key"}
+    for edge, text in texts.items():
+        (tmp_path / edge).write_text(text)
+    accounts = {
+        edge: EdgeAccountSection.model_construct(key_id="kid-1", key_file=str(tmp_path / edge))
+        for edge in (*texts, "missing")
+    }
+    refusals = {
+        "wrong": "refuses",
+        "garbled": "no key in Base64",
+        "missing": "edge_accounts: .*missing",
+        "unlisted": "requires acme.external_account",
+    }
+    with Pebble(tmp_path, ("127.0.0.1", free_port()), mac_key=MAC_KEY) as pebble:
+        until(lambda: bool(pebble.manage("/roots/0")), 20, "Pebble listens")
+        until(lambda: "Listening" in pebble.log, 20, "Pebble listens")
+        settings = AcmeSection.model_construct(
+            directory=pebble.url, ca=str(pebble.ca), agree_to_terms=True, edge_accounts=accounts
+        )
+        client = AcmeClient(settings, new_key())
+        for edge, reason in refusals.items():
+            with pytest.raises(AccountRefused, match=reason):
+                client.register(edge)
+        client.register("good")
+        assert client.begin("a.test", "").text

@@ -6,7 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from gslb.common.resolver.client import NoReply
-from gslb.control.certificates.acme import challenges
+from gslb.control.certificates.acme import challenges, issuer, polling
+from gslb.control.dns.zones.component import CHALLENGE_LIFETIME_MS
 
 RESOLVER = "192.0.2.53", 53
 EDGE = "192.0.2.1"
@@ -35,6 +36,11 @@ class Dns:
         if step == "silent":
             raise NoReply("no answer")
         return SimpleNamespace(texts=self.texts if step == "current" else ())
+
+
+def test_a_record_outlasts_the_slowest_order():
+    slowest_s = challenges.TRANSFER_MAX_S + polling.ORDER_MAX_S + issuer.CALL_MAX_S
+    assert slowest_s < CHALLENGE_LIFETIME_MS / 1000
 
 
 @pytest.mark.parametrize(
