@@ -264,7 +264,7 @@ def test_another_edge_takes_over_from_one_that_dies_halfway(new_cluster):
     cluster.start()
     cluster.until(lambda: ca.orders, ORDERED_S)
     cluster.kill("edge-1")
-    wait_for_serial(cluster, 2, within_s=25)
+    wait_for_serial(cluster, 2, within_s=30)  # it asks the dead name server twice
     first, second = ca.orders
     assert (first.edge, second.edge) == ("edge-1", "edge-2")
     assert second.at_s - first.at_s >= 19
