@@ -1,7 +1,7 @@
 """Publishes the TXT records of DNS challenges, and checks that the CA will find them.
 
 Let's Encrypt looks a record up from several places, and almost all must find it (Boulder's
-docs/multi-va.md). Each may ask any name server, and takes an answer without the text for a failure
+multi-va.md). Each may ask any name server, and takes an answer without the text for a failure
 (va/dns.go). So all servers must have it before the CA is told, and until the order has ended
 (RFC 8555 §8.2).
 """

@@ -275,6 +275,7 @@ class CertificateIssuer(Component):
 
     async def run(self) -> None:
         await self._has_names.wait()
+        self._ordering.clear()  # if this is a restart after a failure
         async with asyncio.TaskGroup() as orders:
             while True:
                 await self._register_early(time.monotonic())

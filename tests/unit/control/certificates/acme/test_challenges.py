@@ -1,18 +1,20 @@
 """The CA isn't told about a challenge while one of the zone's name servers lacks it."""
 
 import asyncio
-from types import SimpleNamespace
 
 import pytest
 
 from gslb.common.resolver.client import NoReply
+from gslb.common.resolver.dns_query import DnsReply
+from gslb.config.compile.certificate_names import AutomaticName
 from gslb.control.certificates.acme import challenges, issuer, polling
 from gslb.control.dns.zones.component import CHALLENGE_LIFETIME_MS
 
 RESOLVER = "192.0.2.53", 53
 EDGE = "192.0.2.1"
 PROVIDER = "192.0.2.2"  # a public server of the provider that has our secondary
-ENTRY = SimpleNamespace(zone="example.com", record="_acme-challenge.example.com", cname="")
+ZONE = "example.com"
+ENTRY = AutomaticName(ZONE, frozenset(), False, ZONE, f"_acme-challenge.{ZONE}")
 
 
 class Dns:
@@ -30,12 +32,12 @@ class Dns:
 
     async def lookup(self, servers, name, kind):
         if servers == [RESOLVER]:
-            return SimpleNamespace(nameservers=["ns.example.net"], addresses=(EDGE, PROVIDER))
+            return DnsReply(nameservers=frozenset(["ns.example.net"]), addresses=(EDGE, PROVIDER))
         script = self.scripts[servers[0][0]]
         step = script.pop(0) if script else "current"
         if step == "silent":
             raise NoReply("no answer")
-        return SimpleNamespace(texts=self.texts if step == "current" else ())
+        return DnsReply(texts=tuple(self.texts) if step == "current" else ())
 
 
 def test_a_record_outlasts_the_slowest_order():
@@ -52,18 +54,15 @@ def test_a_record_outlasts_the_slowest_order():
     ],
     ids=["a provider's server", "silent in the rehearsal", "behind and then silent"],
 )
-def test_a_name_server_that_is_behind_is_awaited(monkeypatch, server, in_rehearsal, in_order):
+def test_a_name_server_that_is_behind_is_awaited(
+    new_node, monkeypatch, server, in_rehearsal, in_order
+):
     dns = Dns()
     monkeypatch.setattr(challenges, "lookup", dns.lookup)
-    monkeypatch.setattr(challenges, "nameservers", lambda *_: {"ns.example.com": [EDGE]})
     monkeypatch.setattr(challenges, "POLL_S", 0)
-    config = SimpleNamespace(
-        zones={ENTRY.zone: SimpleNamespace(secondaries=[SimpleNamespace(notify=[])])},
-        probe=SimpleNamespace(resolvers=[RESOLVER]),
-    )
-    answers = challenges.DnsChallenges(
-        SimpleNamespace(dns_listen=[]), SimpleNamespace(config=config), dns
-    )
+    zone = {"nameservers": {"ns": [EDGE]}, "secondaries": [{"addresses": ["192.0.2.0/28"]}]}
+    edge = new_node(zones={ZONE: zone}, probe={"resolvers": [RESOLVER[0]]})
+    answers = challenges.DnsChallenges(edge.context, edge.plans, dns)
 
     async def order():
         dns.scripts[server] = list(in_rehearsal)
