@@ -13,7 +13,6 @@ import os
 import sys
 import time
 from base64 import b64encode
-from email.utils import parsedate_to_datetime
 from pathlib import Path
 from urllib.parse import unquote_to_bytes, urlsplit
 
@@ -22,6 +21,7 @@ import aiohttp
 from gslb.common import json_documents
 from gslb.common.json_documents import JsonObject
 from gslb.common.outbound import proxy_for
+from gslb.common.retry_after import parse_retry_after
 from gslb.common.subprocesses import allow_unread_input, kill_process_group
 from gslb.errors import GslbError
 from gslb.http.tls.outbound import tls_context
@@ -121,7 +121,8 @@ async def _post_webhook(hook: Hook, body: bytes) -> bytes:
                 content += chunk
             if reply.status // 100 != 2:
                 text = f"HTTP status {reply.status} {_excerpt(content)}".rstrip()
-                delay_s = _retry_after_s(reply.headers.get("Retry-After", ""))
+                delay_s = parse_retry_after(reply.headers.get("Retry-After", ""), time.time())
+                delay_s = min(delay_s, RETRY_AFTER_MAX_S)
                 raise HookFailed(text, retry_after_s=delay_s, status=reply.status)
             return content
     except aiohttp.ClientHttpProxyError as error:
@@ -137,18 +138,6 @@ async def _post_webhook(hook: Hook, body: bytes) -> bytes:
     except (aiohttp.ClientError, OSError) as error:
         reason = str(error) or type(error).__name__
         raise HookFailed(f"no response: {reason}") from error
-
-
-def _retry_after_s(value: str) -> float:
-    """Return the delay in a Retry-After field (RFC 9110 §10.2.3); 0 if it is invalid."""
-    try:
-        is_number = value.isdigit()
-        delay_s = (
-            float(value) if is_number else parsedate_to_datetime(value).timestamp() - time.time()
-        )
-    except (ValueError, OverflowError):
-        return 0.0
-    return min(max(0.0, delay_s), RETRY_AFTER_MAX_S)
 
 
 async def _run_command(hook: Hook, body: bytes, folder: Path) -> bytes:

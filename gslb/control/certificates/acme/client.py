@@ -9,9 +9,8 @@ from __future__ import annotations
 import base64
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
-from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, cast
@@ -26,6 +25,7 @@ from requests.adapters import HTTPAdapter
 
 from gslb import __version__
 from gslb.common.outbound import proxy_for
+from gslb.common.retry_after import parse_retry_after
 from gslb.common.text import one_line, quoted
 from gslb.config.load import SECRET_BYTES_MAX, read_text
 from gslb.config.schema.acme import AcmeSection, is_mac_key
@@ -107,7 +107,7 @@ class _Network(client.ClientNetwork):
 
     def _read(self, response: requests.Response, **_: object) -> None:
         self.status = response.status_code
-        self.retry_after_s = _retry_after_s(response.headers.get("Retry-After", ""))
+        self.retry_after_s = parse_retry_after(response.headers.get("Retry-After", ""), time.time())
         body = bytearray()
         for chunk in response.iter_content(16_384):
             body += chunk
@@ -415,12 +415,3 @@ def _root_cause(error: BaseException) -> str:
 def _excerpt(words: object) -> str:
     """Quote the beginning of a text that the CA may have chosen."""
     return quoted(str(words)[:DETAIL_MAX])
-
-
-def _retry_after_s(value: str) -> float:
-    """Convert the seconds or the date in a Retry-After field; 0 if it is invalid."""
-    with suppress(ValueError, OverflowError):
-        if value.isdigit():
-            return float(int(value))
-        return max(0.0, parsedate_to_datetime(value).timestamp() - time.time())
-    return 0.0

@@ -1,0 +1,15 @@
+"""Reads the field Retry-After in a response of another service (RFC 9110 §10.2.3)."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from email.utils import parsedate_to_datetime
+
+
+def parse_retry_after(value: str, unix_s: float) -> float:
+    """Return the seconds to wait, given the seconds or the date in the field; 0 if it is invalid."""
+    with suppress(ValueError, OverflowError):
+        if value.isdigit():
+            return float(int(value))
+        return max(0.0, parsedate_to_datetime(value).timestamp() - unix_s)
+    return 0.0
