@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from datetime import UTC
 from email.utils import parsedate_to_datetime
 
 
@@ -11,5 +12,6 @@ def parse_retry_after(value: str, unix_s: float) -> float:
     with suppress(ValueError, OverflowError):
         if value.isdigit():
             return float(int(value))
-        return max(0.0, parsedate_to_datetime(value).timestamp() - unix_s)
+        date = parsedate_to_datetime(value)  # the format of asctime has no zone, and means UTC
+        return max(0.0, date.replace(tzinfo=date.tzinfo or UTC).timestamp() - unix_s)
     return 0.0

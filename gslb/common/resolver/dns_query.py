@@ -14,7 +14,7 @@ from dnslib import EDNS0, QTYPE, RCODE, RR, SRV, DNSLabel, DNSRecord
 from gslb.common.resolver.dns_message import MalformedMessage, data_text, parse_message
 
 CHAIN_MAX = 8  # CNAMEs from a name to its records
-NAMESERVERS_MAX = 1000
+NS_RECORDS_MAX = 1000
 PAYLOAD_BYTES = 1232
 # Queries for these types ask for signatures, too.
 SIGNED_TYPES = frozenset({"DNSKEY", "SOA"})
@@ -142,7 +142,7 @@ def _targets(data: Iterable[SRV]) -> tuple[DnsTarget, ...]:
 
 def _nameservers(message: DNSRecord, name: str) -> frozenset[str]:
     records = _record_sets([*message.rr, *message.auth]).get((name, "NS"), [])
-    hosts = (_name_text(record.rdata.label) for record in records[:NAMESERVERS_MAX])
+    hosts = (_name_text(record.rdata.label) for record in records[:NS_RECORDS_MAX])
     return frozenset(filter(_is_host, hosts))
 
 

@@ -2,7 +2,7 @@
 
 An answer over UDP may be incomplete without saying so. Consul shuffles its records, drops those
 that don't fit, and sets TC only with `enable_truncate` (`trimDNSResponse` in its source). Over TCP,
-it fills 64 KiB. So each query is repeated over TCP, whose answer is preferred.
+it fills 64 KiB. So the query for the pool's name is repeated over TCP, whose answer is preferred.
 
 Some resolvers refuse TCP, and some firewalls drop it. Once it has failed, lookups use the answer
 over UDP at once, and try TCP in the background. But if that answer is known to be incomplete, it
