@@ -299,6 +299,7 @@ class Recorder:
         start_crowds(cluster, Crowd("dublin", 5, from_s=0), Crowd("virginia", 2, from_s=0))
         cluster.wait(12)
         self._look()
+        self._forward()
         cluster.kill("watcher-1", "mumbai-web-2", "virginia-web-2")
         for name in ("dublin-web-1", "dublin-web-2", "extra-1"):
             cluster.programs[name].status = 500
@@ -318,6 +319,18 @@ class Recorder:
         self._run("servers --since", "1h")
         during_commands(lambda: None)
         self._run("pause", f"shop.{ZONE} --without virginia true")
+
+    def _forward(self) -> None:
+        """Let a region forward its requests. When spillover does so is a matter of chance."""
+        cluster = self._cluster
+        cluster.output("drain", "virginia", "--break-glass")
+        for _ in range(20):
+            request(cluster, "virginia")
+            cluster.wait(0.25)
+        self._run("status")
+        assert self._outputs["status"][-1]["forwarded"], self._outputs["status"][-1]["regions"]
+        cluster.output("undrain", "virginia")
+        cluster.wait(5)
 
     def _add_node(self) -> None:
         """Give a region two nodes, because only these share some values."""
