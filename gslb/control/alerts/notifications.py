@@ -34,6 +34,8 @@ TIMEOUT_S = 10.0  # of one request or command
 PAUSES_S = (1.0, 3.0, 8.0, *[15.0] * 8, 30.0, 30.0, 60.0)
 # The same after refusals. A proxy may respond with 404 only while the receiver behind it restarts.
 REFUSED_PAUSES_S = (15.0, 15.0, 60.0, 60.0, 300.0)
+# A maintenance page may name an hour in Retry-After. If it is longer than this, pages don't wait for it.
+PAGE_RETRY_AFTER_MAX_S = 300.0
 FAILURES_MAX = 3  # so many failures in a row are a problem
 SECRET_MIN = 6  # characters; a shorter secret could occur in any text, and isn't redacted
 
@@ -75,9 +77,11 @@ class AlertReceiver:
         self._due: list[AlertEvent] = []
         # The due alerts that have failed: when each was refused, or -inf after another error.
         self._tried: dict[_Key, float] = {}
-        self._failures = 0  # in a row
+        self._failures = 0  # in a row, without the first attempts during a pause
+        self._refusals = 0  # the last of them, in a row
         self._retry_at = -math.inf  # for the alerts in `_tried`
         self._quiet_until = -math.inf  # for all alerts
+        self._tickets_quiet_until = -math.inf
         # Alerts that were mailed, but not yet to these recipients.
         self._deferred: dict[_Key, tuple[AlertEvent, tuple[str, ...]]] = {}
         self._deferred_until = -math.inf
@@ -98,7 +102,8 @@ class AlertReceiver:
             keys = map(_key, current)
             self._deferred = {key: self._deferred[key] for key in keys if key in self._deferred}
         if not due:
-            self._failures = 0
+            self._failures = self._refusals = 0
+            self._retry_at = -math.inf
         if due or self._deferred:
             self._offered.set()
 
@@ -133,6 +138,8 @@ class AlertReceiver:
         if now < self._quiet_until:
             return []
         alerts = [one for one in self._due if now >= self._retry_at or _key(one) not in self._tried]
+        if now < self._tickets_quiet_until:
+            alerts = [one for one in alerts if one.level == "page"]
         alerts.sort(
             key=lambda one: (
                 self._tried.get(_key(one), -math.inf),
@@ -151,18 +158,27 @@ class AlertReceiver:
             self._tried = {key: at for key, at in self._tried.items() if key[0] not in sent}
             self._on_sent(notification)
             return
+        self._back_off(notification.alerts, error, began)
+
+    def _back_off(self, alerts: Iterable[AlertEvent], error: HookFailed, began: float) -> None:
         now = time.monotonic()
         is_refusal = _is_refusal(error)
-        pauses_s = REFUSED_PAUSES_S if is_refusal else PAUSES_S
-        pause_s = pauses_s[min(self._failures, len(pauses_s) - 1)]
-        self._failures += 1
-        self._tried |= dict.fromkeys(
-            map(_key, notification.alerts), now if is_refusal else -math.inf
+        self._tried |= dict.fromkeys(map(_key, alerts), now if is_refusal else -math.inf)
+        # Otherwise these are new alerts, and a burst of them would use up the short pauses.
+        if began >= self._retry_at:
+            pauses_s = REFUSED_PAUSES_S if is_refusal else PAUSES_S
+            earlier = self._refusals if is_refusal else self._failures
+            self._retry_at = now + pauses_s[min(earlier, len(pauses_s) - 1)]
+            self._failures += 1
+            self._refusals = self._refusals + 1 if is_refusal else 0
+
+        self._tickets_quiet_until = now + error.retry_after_s
+        is_long = error.retry_after_s > PAGE_RETRY_AFTER_MAX_S
+        self._quiet_until = now + (
+            PAUSES_S[-1] if is_long else max(error.retry_after_s, PAUSES_S[0])
         )
-        self._retry_at = now + pause_s
-        # PagerDuty limits the rate without Retry-After.
-        is_limited = error.status == HTTPStatus.TOO_MANY_REQUESTS
-        self._quiet_until = now + max(error.retry_after_s, pause_s if is_limited else PAUSES_S[0])
+        if error.status == HTTPStatus.TOO_MANY_REQUESTS:  # PagerDuty sends no Retry-After
+            self._quiet_until = max(self._quiet_until, self._retry_at)
         if is_refusal or error.retry_after_s > PAUSES_S[-1] or self._failures >= FAILURES_MAX:
             self.failed_at = began
 
@@ -207,8 +223,8 @@ class AlertReceiver:
             self.failed += 1
         else:
             self.sent += 1
-            self._failures = 0
-            self._retry_at = -math.inf
+            self._failures = self._refusals = 0
+            self._retry_at = self._tickets_quiet_until = -math.inf
             # A refused recipient misses the alert, but the members of an Alertmanager share it.
             self.failed_at = began if warning and self.settings.email else None
         if self.error and not is_repeat("receiver", self.name, notification.subject):

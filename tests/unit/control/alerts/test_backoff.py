@@ -25,7 +25,7 @@ def play(monkeypatch, tmp_path):
         clock, attempts = ManualClock(), []
 
         async def call(*_, **__):
-            raise error
+            raise error(clock.now) if callable(error) else error
 
         monkeypatch.setattr(notifications, "time", clock)
         monkeypatch.setattr(notifications, "call", call)
@@ -68,7 +68,7 @@ async def test_the_pauses_depend_on_the_response(play, status, retry_after_s, fi
     assert receiver.failed_at is not None
 
 
-@pytest.mark.parametrize(("retry_after_s", "is_tried"), [(0, True), (900, False)])
+@pytest.mark.parametrize(("retry_after_s", "is_tried"), [(0, True), (290, False)])
 async def test_a_new_page_waits_only_for_retry_after(play, retry_after_s, is_tried):
     error = HookFailed("no", status=400, retry_after_s=retry_after_s)
     _, attempts = await play(error, lambda now: [PAGE] if now < 200 else [PAGE, OTHER], 210)
@@ -84,3 +84,28 @@ async def test_the_end_of_an_alert_replaces_its_page(play):
     end = replace(PAGE, status="resolved")
     receiver, _ = await play(HookFailed("no"), lambda now: [PAGE if now < 30 else end], 60)
     assert (receiver.describe().queued, receiver.dropped) == (1, 1)
+
+
+@pytest.mark.parametrize("status", [404, 503])
+async def test_a_burst_of_alerts_does_not_use_up_the_short_pauses(play, status):
+    def due(now):
+        return [replace(PAGE, fingerprint=f"{number:04}") for number in range(min(now + 1, 14))]
+
+    _, attempts = await play(HookFailed("no", status=status), due, 45)
+    assert max(later - earlier for earlier, later in pairwise([*attempts, 45])) <= 15
+
+
+async def test_a_refusal_after_other_errors_is_the_first(play):
+    """A proxy may respond with 404 for a moment while its receiver starts."""
+    _, attempts = await play(
+        lambda now: HookFailed("no", status=503 if now < 40 else 404), lambda _: [PAGE], 60
+    )
+    assert attempts[-2:] == [42, 57]
+
+
+@pytest.mark.parametrize(("level", "expected"), [("page", [0, 60, 120]), ("ticket", [0])])
+async def test_only_tickets_wait_for_a_long_retry_after(play, level, expected):
+    """Maintenance pages name an hour, however short the maintenance is."""
+    error = HookFailed("no", status=503, retry_after_s=3600)
+    _, attempts = await play(error, lambda _: [replace(PAGE, level=level)], 150)
+    assert attempts == expected
