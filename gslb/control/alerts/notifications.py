@@ -29,13 +29,16 @@ from gslb.control.hooks import HookFailed, call, split_credentials
 from gslb.model import Hook
 
 TIMEOUT_S = 10.0  # of one request or command
-# The pauses after failures in a row; the last one repeats. For two minutes, a pause and a timeout
-# add up to less than 30 s.
+# The same after an attempt that took that long. A slow receiver would otherwise get a copy each time.
+SLOW_TIMEOUT_S = 25.0
+# The pauses after failures in a row; the last one repeats. They count from the start of the attempt, so
+# for two minutes, attempts are less than 30 s apart.
 PAUSES_S = (1.0, 3.0, 8.0, *[15.0] * 8, 30.0, 30.0, 60.0)
 # The same after refusals. A proxy may respond with 404 only while the receiver behind it restarts.
 REFUSED_PAUSES_S = (15.0, 15.0, 60.0, 60.0, 300.0)
 # A maintenance page may name an hour in Retry-After. If it is longer than this, pages don't wait for it.
 PAGE_RETRY_AFTER_MAX_S = 300.0
+DEFERRED_PAUSE_S = 25.0  # between the retries of a mail for recipients that are deferred
 FAILURES_MAX = 3  # so many failures in a row are a problem
 SECRET_MIN = 6  # characters; a shorter secret could occur in any text, and isn't redacted
 
@@ -82,6 +85,7 @@ class AlertReceiver:
         self._retry_at = -math.inf  # for the alerts in `_tried`
         self._quiet_until = -math.inf  # for all alerts
         self._tickets_quiet_until = -math.inf
+        self._timeout_s = TIMEOUT_S
         # Alerts that were mailed, but not yet to these recipients.
         self._deferred: dict[_Key, tuple[AlertEvent, tuple[str, ...]]] = {}
         self._deferred_until = -math.inf
@@ -152,6 +156,9 @@ class AlertReceiver:
         """Send alerts that are due, and schedule the next attempt if that fails."""
         began = time.monotonic()
         error = await self._send(notification)
+        # One member of an Alertmanager that hangs must not slow the others down.
+        is_slow = time.monotonic() - began >= TIMEOUT_S and (error is not None or not self.error)
+        self._timeout_s = SLOW_TIMEOUT_S if is_slow else TIMEOUT_S
         if error is None:
             sent = {alert.fingerprint for alert in notification.alerts}
             self._due = [alert for alert in self._due if alert.fingerprint not in sent]
@@ -168,7 +175,7 @@ class AlertReceiver:
         if began >= self._retry_at:
             pauses_s = REFUSED_PAUSES_S if is_refusal else PAUSES_S
             earlier = self._refusals if is_refusal else self._failures
-            self._retry_at = now + pauses_s[min(earlier, len(pauses_s) - 1)]
+            self._retry_at = began + pauses_s[min(earlier, len(pauses_s) - 1)]
             self._failures += 1
             self._refusals = self._refusals + 1 if is_refusal else 0
 
@@ -200,7 +207,7 @@ class AlertReceiver:
         """Mail alerts to the recipients that still lack them."""
         error = await self._send(notification, recipients)
         if error is not None:
-            self._deferred_until = time.monotonic() + PAUSES_S[-1]
+            self._deferred_until = time.monotonic() + DEFERRED_PAUSE_S
             for key in map(_key, notification.alerts):
                 entry = self._deferred.pop(key, None)
                 if entry and not _is_refusal(error):
@@ -256,7 +263,7 @@ class AlertReceiver:
             webhook=url,
             token=settings.token or "",
             exec=settings.exec or (),
-            timeout_s=TIMEOUT_S,
+            timeout_s=self._timeout_s,
             ca=settings.ca or "",
         )
         await call(hook, body, self._folder, parse_response=False)

@@ -57,6 +57,7 @@ DOCUMENT = {
 @pytest.fixture
 def notify(tmp_path, monkeypatch):
     """Runs a receiver until it has nothing left; the pauses between tries are short."""
+    monkeypatch.setattr(notifications, "DEFERRED_PAUSE_S", 0.0)
     for name in ("PAUSES_S", "REFUSED_PAUSES_S"):
         monkeypatch.setattr(notifications, name, (0.001,))
 

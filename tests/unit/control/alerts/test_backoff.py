@@ -17,6 +17,10 @@ PAGE = AlertEvent("firing", "region_down", "eu", "region eu is down", "page", "f
 OTHER = replace(PAGE, fingerprint="beef")
 
 
+def notification_of(alerts):
+    return Notification(cluster="c", node="n", subject="s", alerts=alerts)
+
+
 @pytest.fixture
 def play(monkeypatch, tmp_path):
     """Offers `due(second)` each second to a failing receiver; returns it, and the times of its attempts."""
@@ -33,7 +37,7 @@ def play(monkeypatch, tmp_path):
         receiver = notifications.AlertReceiver("ops", settings, tmp_path, lambda _: None)
         task = asyncio.create_task(
             receiver.run(
-                lambda alerts: Notification(cluster="c", node="n", subject="s", alerts=alerts),
+                notification_of,
                 lambda _: attempts.append(clock.now),
             )
         )
@@ -108,4 +112,30 @@ async def test_only_tickets_wait_for_a_long_retry_after(play, level, expected):
     """Maintenance pages name an hour, however short the maintenance is."""
     error = HookFailed("no", status=503, retry_after_s=3600)
     _, attempts = await play(error, lambda _: [replace(PAGE, level=level)], 150)
+    assert attempts == expected
+
+
+@pytest.mark.parametrize(("takes_s", "expected"), [(12, [0, 11]), (1000, [0, 11, 37, 63, 89])])
+async def test_a_slow_receiver_gets_more_time_instead_of_more_copies(
+    monkeypatch, tmp_path, takes_s, expected
+):
+    clock, attempts, accepted = ManualClock(), [], []
+
+    async def call(hook, *_, **__):
+        attempts.append(clock.now)
+        clock.now += min(takes_s, hook.timeout_s)
+        if takes_s > hook.timeout_s:
+            raise HookFailed("timed out")
+
+    monkeypatch.setattr(notifications, "time", clock)
+    monkeypatch.setattr(notifications, "call", call)
+    settings = ReceiverSection(exec=("true",))
+    receiver = notifications.AlertReceiver("ops", settings, tmp_path, accepted.append)
+    task = asyncio.create_task(receiver.run(notification_of, lambda _: None))
+    clock.now = 0
+    while clock.now < 100:
+        receiver.offer([] if accepted else [PAGE])
+        await asyncio.sleep(0)
+        clock.now += 1
+    task.cancel()
     assert attempts == expected
