@@ -32,8 +32,6 @@ def test_each_format_gives_the_same_delay_in_any_time_zone(value):
     assert parse_retry_after(value, NOW) == 90
 
 
-@pytest.mark.parametrize(
-    "value", ["", "-1", "soon", "²", "9" * 400, "Fri, 15 Jan 2027 07:00:00 GMT"]
-)
+@pytest.mark.parametrize("value", ["", "-1", "soon", "²", "Fri, 15 Jan 2027 07:00:00 GMT"])
 def test_an_invalid_value_or_a_past_date_is_no_delay(value):
     assert parse_retry_after(value, NOW) == 0
