@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
@@ -19,12 +20,13 @@ from gslb.control.plans.comparison.answers import Recent, answers, sample_size
 from gslb.control.plans.comparison.comparison import Comparison, compare_plans
 from gslb.control.plans.geo_database_copy import FILES
 from gslb.errors import GeoError
-from gslb.model import GeoSource, Plan
+from gslb.model import GeoSource, Plan, Service
 from gslb.model.answer_sample import AnswersResponse
 from gslb.model.findings import ConfigFinding, accept_option, unaccepted
+from gslb.steering.engine import policies
 from gslb.steering.geo.database import AsnDatabase, Database, GeoFile
 from gslb.steering.geo.locate import Locator
-from gslb.steering.geo.subdivisions import lost_subdivisions
+from gslb.steering.geo.subdivisions import search, subdivisions_named
 from gslb.store.directory import StateDirectory
 
 log = logging.getLogger("gslb.control")
@@ -122,3 +124,14 @@ def locator_of(plan: Plan) -> Locator:
     geo = Database(plan.geo.path, mapped=plan.geo.mapped) if plan.geo is not None else None
     asn = AsnDatabase(plan.asn.path, mapped=plan.asn.mapped) if plan.asn is not None else None
     return Locator(geo, plan.services, plan.corrections, asn)
+
+
+def lost_subdivisions(services: Iterable[Service], old: Database, new: Database) -> set[str]:
+    """Return the subdivisions with rules that only the old database has. Raises GeoError."""
+    named: set[str] = set()
+    for service in services:
+        named.update(*map(subdivisions_named, policies(service)))
+        locations = (key.partition(" ") for key in service.chains_by_location)
+        named.update(code for kind, _, code in locations if kind == "subdivision")
+    missing = named - search(new, named)
+    return missing & search(old, missing)

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 
-from gslb.model import Policy, Service
-from gslb.steering.engine import policies
+from gslb.model import Policy
 from gslb.steering.geo.database import Database
 from gslb.steering.policies.fence import Fence
 from gslb.steering.policies.geo import Geo
@@ -27,14 +26,3 @@ def search(database: Database, wanted: Collection[str]) -> set[str]:
     while not found.issuperset(wanted) and (code := next(codes, None)):
         found.add(code)
     return found
-
-
-def lost_subdivisions(services: Iterable[Service], old: Database, new: Database) -> set[str]:
-    """Return the subdivisions with rules that only the old database has. Raises GeoError."""
-    named: set[str] = set()
-    for service in services:
-        named.update(*map(subdivisions_named, policies(service)))
-        locations = (key.partition(" ") for key in service.chains_by_location)
-        named.update(code for kind, _, code in locations if kind == "subdivision")
-    missing = named - search(new, named)
-    return missing & search(old, missing)

@@ -1,9 +1,10 @@
 """Which of the subdivisions that rules name a database has."""
 
 from gslb.common.packaged_data import geo_database
+from gslb.control.plans.plan_comparison import lost_subdivisions
 from gslb.model import Service
 from gslb.steering.geo.database import Database
-from gslb.steering.geo.subdivisions import lost_subdivisions, search
+from gslb.steering.geo.subdivisions import search
 from gslb.steering.policies.geo import Geo
 from tests.support.geo.small_geo import small_geo
 
