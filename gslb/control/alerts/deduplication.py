@@ -251,16 +251,18 @@ class AlertDeduplicator:
 
         Those about the `current` fingerprints stay, because their end has yet to be sent.
         """
+        receivers = self._receivers()
 
         def is_kept(key: str, at_s: float) -> bool:
-            fingerprint = key.partition(" ")[2].removesuffix(ESCALATED)
-            return unix_s - at_s <= SENT_RETENTION_S or fingerprint in current
+            receiver, _, fingerprint = key.removesuffix(ESCALATED).partition(" ")
+            awaits_end = receiver in receivers and fingerprint in current
+            return awaits_end or unix_s - at_s <= SENT_RETENTION_S
 
         self._sent = {key: sent for key, sent in self._sent.items() if is_kept(key, sent.at_s)}
         self._unconfirmed = {
             key: row for key, row in self._unconfirmed.items() if is_kept(key, row.at_s)
         }
-        self._waiting = {name: self._waiting.get(name, {}) for name in self._receivers()}
+        self._waiting = {name: self._waiting.get(name, {}) for name in receivers}
         self._reports.clear()
 
     def report(self, now: float) -> list[SentNotification]:
