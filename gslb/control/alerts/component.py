@@ -185,6 +185,10 @@ class AlertManager(Component):
                 **extra,
             )
         firing = self._alerts.firing(now, unix_s)
+        self._ticks += 1
+        must_save = events or self._has_unsaved_attempts or self._ticks % SAVE_EVERY_TICKS == 0
+        if must_save:  # first, so that no end is saved for a notification that is forgotten
+            self._deduplicator.expire(unix_s, {event.fingerprint for event in (*firing, *events)})
         self._ended |= {event.fingerprint: event for event in events if event.status == "resolved"}
         for event in firing:
             ended = self._ended.get(event.fingerprint)
@@ -200,10 +204,7 @@ class AlertManager(Component):
         self._ticked_at = now
         if self._has_caught_up(now):
             self._notify(firing, rules, now, unix_s)
-        self._ticks += 1
-        if events or self._has_unsaved_attempts or self._ticks % SAVE_EVERY_TICKS == 0:
-            current = {event.fingerprint for event in (*firing, *events)}
-            self._deduplicator.expire(unix_s, current)
+        if must_save:
             self._save()
 
     def _has_caught_up(self, now: float) -> bool:
