@@ -15,9 +15,13 @@ _PACKAGE = str(Path(gslb.__file__).parent)
 
 @contextlib.contextmanager
 def no_cycles() -> Iterator[None]:
-    """Fails if the block leaves an object or a frame of gslb in a reference cycle, or held by one."""
-    gc.collect()
+    """Fails if the block leaves a new object or frame of gslb in a reference cycle, or held by one.
+
+    Older objects are kept alive meanwhile. Those of earlier tests can survive a collection, when a finalizer or a
+    thread still refers to them, and would then be taken for the block's.
+    """
     gc.disable()
+    older = gc.get_objects()
     try:
         yield
         gc.set_debug(gc.DEBUG_SAVEALL)
@@ -26,6 +30,7 @@ def no_cycles() -> Iterator[None]:
     finally:
         gc.set_debug(0)
         gc.garbage.clear()
+        older.clear()
         gc.enable()
     assert not names, f"only the garbage collector frees {', '.join(names)}"
 
