@@ -128,6 +128,7 @@ programs: .venv/.tools  ## install the programs that the tests need
 
 bench: .venv/.tools  ## compare CPU time and memory with nginx, HAProxy, Caddy, gdnsd and Knot; BENCH=--help lists the options
 	.ci/apt gdnsd:gdnsd nginx:nginx haproxy:haproxy dnsperf:dnsperf caddy:caddy taskset:util-linux \
+		h2load:nghttp2-client curl:curl node:nodejs redis-server:redis-server \
 		ip:iproute2 openssl:openssl knotd:knot /usr/share/doc/knot-module-geoip:knot-module-geoip
 	$(BIN)/python -m tests.lab.bench $(BENCH)
 

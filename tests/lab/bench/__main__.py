@@ -15,7 +15,17 @@ import time
 from functools import partial
 from pathlib import Path
 
-from tests.lab.bench import dns_answers, floods, footprint, health_checks, publish, server_selection
+from tests.lab.bench import (
+    commands,
+    dns_answers,
+    floods,
+    footprint,
+    health_checks,
+    publish,
+    server_selection,
+)
+from tests.lab.bench.breadth import measure as breadth
+from tests.lab.bench.breadth import summary
 from tests.lab.bench.cluster import GSLB
 from tests.lab.bench.comparison import Options, Row, say
 from tests.lab.bench.machine import LOAD_CORE, NotMeasuredError, Processes, interrupted
@@ -30,6 +40,8 @@ PROXY_GROUPS = {
     "idle": idle.rows,
     "memory": measure.memory_rows,
     "instructions": instructions.rows,
+    "breadth": breadth.rows,
+    "commands": commands.rows,
 }
 MAIN = (*PROXY_GROUPS, "footprint", "dns")
 GROUPS = {
@@ -49,6 +61,13 @@ def parse_arguments() -> argparse.Namespace:
         "--scenarios", nargs="+", choices=SCENARIOS, default=SCENARIOS, help="of the proxy"
     )
     parser.add_argument("--peers", nargs="*", choices=PEERS, default=PEERS, help="of the proxy")
+    parser.add_argument(
+        "--work",
+        nargs="+",
+        default=(),
+        metavar="WORD",
+        help="only rows of breadth with such a word",
+    )
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument(
         "--against", type=Path, metavar="FOLDER", help="also measure this checkout, from its .venv"
@@ -57,12 +76,10 @@ def parse_arguments() -> argparse.Namespace:
         "--publish", action="store_true", help="write the results into the documentation"
     )
     asked = parser.parse_args()
-    if asked.publish and (
-        asked.only not in (MAIN, ["latency"], ["idle"])
-        or asked.scenarios != SCENARIOS
-        or asked.peers != PEERS
-    ):
-        parser.error("--publish needs a whole run, or --only latency, or --only idle")
+    is_cut = asked.scenarios != SCENARIOS or asked.peers != PEERS or asked.work
+    is_publishable = asked.only == MAIN or publish.SECTIONS.keys() >= set(asked.only)
+    if asked.publish and (is_cut or not is_publishable):
+        parser.error(f"--publish needs a whole run, or --only with {', '.join(publish.SECTIONS)}")
     return asked
 
 
@@ -82,6 +99,9 @@ def run(names: list[str], options: Options) -> dict[str, list[Row]]:
             for row in groups[name](processes, options):
                 print(row, flush=True)
                 results[name].append(row)
+    if compared := summary.with_peers(results.get("breadth", ())):
+        for build in options.builds:
+            print(summary.describe(compared, build))
     return results
 
 
@@ -90,7 +110,9 @@ def main() -> int:
     builds = {"gslb": GSLB}
     if asked.against:
         builds["other-checkout"] = str(asked.against.resolve() / ".venv/bin/gslb")
-    options = Options(builds, tuple(asked.peers), tuple(asked.scenarios), asked.rounds)
+    options = Options(
+        builds, tuple(asked.peers), tuple(asked.scenarios), asked.rounds, tuple(asked.work)
+    )
     signal.signal(signal.SIGTERM, interrupted)
     os.environ["PATH"] += ":/usr/sbin:/sbin"
     os.sched_setaffinity(0, {LOAD_CORE})
@@ -101,15 +123,10 @@ def main() -> int:
     except NotMeasuredError as error:
         say(f"not measured: {error}")
         return 1
-    if asked.publish and asked.only == ["idle"]:
-        publish.write_idle(footprint.ROOT, results["idle"], publish.describe_machine([idle.PEER]))
-    elif asked.publish and asked.only != MAIN:
-        publish.write_latency(
-            footprint.ROOT, results["latency"], publish.describe_machine(["nginx"])
-        )
-    elif asked.publish:
+    if asked.publish:
+        publish.write(footprint.ROOT, results, publish.describe_machine)
+    if asked.publish and asked.only == MAIN:
         print(publish.summary(results))
-        publish.write(footprint.ROOT, results, publish.describe_machine())
     say(f"took {time.monotonic() - started:.0f} s")
     return 0
 

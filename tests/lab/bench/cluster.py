@@ -7,6 +7,7 @@ import http.client
 import json
 import subprocess
 import sys
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -40,19 +41,32 @@ START_MAX_S = 60.0
 
 @dataclass(frozen=True, slots=True)
 class Edge:
-    """A running edge: its workers and its ports."""
+    """A running edge: its first process, its workers and its ports."""
 
+    pid: int
     pids: tuple[int, ...]
     port: int
     admin: int
 
 
-def start_edge(processes: Processes, name: str, program: str = GSLB, **zone: Any) -> Edge:
-    """Starts an edge, and waits until it has built its tables. `zone` has more keys for its zone."""
+def start_edge(
+    processes: Processes,
+    name: str,
+    program: str = GSLB,
+    services: Sequence[str] = (),
+    dns_keys: Mapping[str, Any] | None = None,
+    **zone: Any,
+) -> Edge:
+    """Starts an edge, and waits until it has built its tables.
+
+    It gets more `services`, and more keys for `edge.dns` and for its zone.
+    """
     folder = processes.folder / name
     folder.mkdir()
     port, admin = free_port(), free_port()
-    for file, content in _configuration(folder, port, admin, zone).items():
+    files = _configuration(folder, port, admin, services, zone)
+    files["gslb"]["edge"]["dns"] |= dns_keys or {}
+    for file, content in files.items():
         (folder / f"{file}.yaml").write_text(json.dumps(content, indent=1))  # JSON is YAML 1.2
     if zone.get("dnssec"):
         command = [program, "dnssec", "init", "example.com", "--config", folder]
@@ -69,10 +83,12 @@ def start_edge(processes: Processes, name: str, program: str = GSLB, **zone: Any
     status = json.loads(fetch(f"http://127.0.0.1:{admin}/v1/status")[1])
     say(f"DNS loop of {name}: {status['dns_loop']} {status['dns_loop_reason']}")
     workers = tuple(each["pid"] for each in status["processes"] if each["role"] == "worker")
-    return Edge(workers, port, admin)
+    return Edge(process.pid, workers, port, admin)
 
 
-def _configuration(folder: Path, port: int, admin: int, zone: dict[str, Any]) -> dict[str, Any]:
+def _configuration(
+    folder: Path, port: int, admin: int, services: Sequence[str], zone: dict[str, Any]
+) -> dict[str, Any]:
     """The content of each file."""
     files: dict[str, Any] = {}
     files["gslb"] = {
@@ -88,7 +104,10 @@ def _configuration(folder: Path, port: int, admin: int, zone: dict[str, Any]) ->
         # With the host's resolver, the edge would ask the real servers of .com for a DS record.
         "probe": {"resolvers": [f"127.0.0.1:{free_port()}"]},
         "zones": {"example.com": {"nameservers": {"ns1": ["127.0.0.1"]}, **zone}},
-        "services": {SERVICE: {"regions": list(REGIONS), "steering": ["nearest"]}},
+        "services": {
+            service: {"regions": list(REGIONS), "steering": ["nearest"]}
+            for service in (SERVICE, *services)
+        },
     }
     for name, ((latitude, longitude), ipv4, ipv6) in REGIONS.items():
         files[name] = {
@@ -117,10 +136,10 @@ def is_signed(port: int) -> bool:
     return any(rrset.rdtype == dns.rdatatype.RRSIG for rrset in answer.answer)
 
 
-def fetch(url: str, host: str = "") -> tuple[int, bytes, str]:
+def fetch(url: str, host: str = "", timeout_s: float = 2) -> tuple[int, bytes, str]:
     """(status, body, Location) of one GET that follows no redirect; status 0 while nobody answers."""
     parts = urlsplit(url)
-    connection = http.client.HTTPConnection(parts.hostname or "", parts.port, timeout=2)
+    connection = http.client.HTTPConnection(parts.hostname or "", parts.port, timeout=timeout_s)
     with contextlib.suppress(OSError, http.client.HTTPException), contextlib.closing(connection):
         target = parts.path + (f"?{parts.query}" if parts.query else "")
         connection.request("GET", target, headers={"Host": host} if host else {})

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-Run = Callable[[], float]  # returns the CPU time for each answer, in µs
+Run = Callable[[], float]  # returns a figure, such as the CPU time for each answer in µs
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,6 +18,7 @@ class Options:
     peers: tuple[str, ...]  # of the proxy
     scenarios: tuple[str, ...]  # of the proxy
     rounds: int
+    work: tuple[str, ...] = ()  # only the kinds of work whose titles have one of these words
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,13 +32,17 @@ class Row:
     samples: Mapping[str, Sequence[float]] = field(default_factory=dict)
 
     def figure(self, name: str) -> str:
-        """A median comes with its range, and has two digits, because a third would be noise."""
+        """A median comes with its range."""
         value = self.figures[name]
         if samples := self.samples.get(name):
             low, high = _two_digits(min(samples)), _two_digits(max(samples))
-            return f"{_two_digits(value)} {self.unit} ({low} to {high})"
+            return f"{self.median(name)} ({low} to {high})"
         digits = 1 if value < 20 else 0
         return f"{value:,.{digits}f} {self.unit}"
+
+    def median(self, name: str) -> str:
+        """With two digits, because a third would be noise."""
+        return f"{_two_digits(self.figures[name])} {self.unit}"
 
     def ratios(self, name: str, peer: str) -> list[float]:
         """The ratio in each round, which cancels out the machine's speed at that time."""
@@ -55,7 +60,7 @@ class Row:
     def __str__(self) -> str:
         lines = [self.what]
         for name, value in self.figures.items():
-            line = f"  {name:<24}{self.figure(name):<28}"
+            line = f"  {name:<24}{self.figure(name):<30} "
             if name != "gslb" and value:
                 line += f"gslb: {self.ratio(name)} times"
             lines.append(line.rstrip())
@@ -72,7 +77,7 @@ def say(text: str) -> None:
     sys.stderr.write(f"bench: {text}\n")
 
 
-def by_turns(rows: Mapping[str, Mapping[str, Run]], rounds: int) -> Iterator[Row]:
+def by_turns(rows: Mapping[str, Mapping[str, Run]], rounds: int, unit: str = "µs") -> Iterator[Row]:
     """The medians of short runs, which are given by row and server.
 
     A virtual machine's speed changes within seconds. So each round has one run of every server in every row, and the
@@ -87,4 +92,4 @@ def by_turns(rows: Mapping[str, Mapping[str, Run]], rounds: int) -> Iterator[Row
         order.reverse()
     for what, by_name in samples.items():
         medians = {name: statistics.median(each) for name, each in by_name.items()}
-        yield Row(what, "µs", medians, by_name)
+        yield Row(what, unit, medians, by_name)

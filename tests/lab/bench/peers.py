@@ -72,10 +72,35 @@ def knot(processes: Processes, database: Path, *, signs: bool) -> Peer:
         for number, country in enumerate(("*", "US", "IN"), 1)
     )
     _write(folder / "views", f"www.example.com:\n{views}")
+    module = f"""  edns-client-subnet: on
+mod-geoip:
+  - id: steered
+    config-file: "{folder}/views"
+    mode: geodb
+    geodb-file: "{database}"
+    geodb-key: country/iso_code
+    ttl: 30"""
+    modules = f"module: [mod-geoip/steered{', mod-onlinesign' if signs else ''}]"
+    pid = _start_knot(processes, name, port, "", module, modules)
+    return Peer("Knot, online signing" if signs else "Knot", port, (pid,))
+
+
+def static_knot(processes: Processes, records: str, *, signs: bool) -> Peer:
+    """A zone with `records`, and without steering. With `signs`, it is signed in advance, with NSEC."""
+    port = free_port()
+    signing = f"dnssec-signing: {'on' if signs else 'off'}"
+    return Peer("Knot", port, (_start_knot(processes, "knot", port, records, "", signing),))
+
+
+def _start_knot(
+    processes: Processes, name: str, port: int, records: str, after_server: str, zone_option: str
+) -> int:
+    """`after_server` continues the configuration after the last key of `server`. Returns the process id."""
+    folder = processes.folder / name
     _write(
         folder / "example.com.zone",
         "@ SOA ns1 hostmaster 1 7200 1800 259200 900\n@ NS ns1\nns1 A 127.0.0.1\n"
-        "www 30 A 192.0.2.1\nwww 30 AAAA 2001:db8::1\n",  # for clients without a location
+        f"www 30 A 192.0.2.1\nwww 30 AAAA 2001:db8::1\n{records}",  # www: for clients without a location
     )
     config = _write(
         folder / "knot.conf",
@@ -85,25 +110,18 @@ def knot(processes: Processes, database: Path, *, signs: bool) -> Peer:
   udp-workers: 1
   tcp-workers: 1
   background-workers: 1
-  edns-client-subnet: on
+{after_server}
 database:
   storage: "{folder}"
-mod-geoip:
-  - id: steered
-    config-file: "{folder}/views"
-    mode: geodb
-    geodb-file: "{database}"
-    geodb-key: country/iso_code
-    ttl: 30
 zone:
   - domain: example.com
     storage: "{folder}"
-    module: [mod-geoip/steered{", mod-onlinesign" if signs else ""}]
+    {zone_option}
 """,
     )
     process = processes.start(name, ["knotd", "-c", str(config)])
-    wait_for(f"Knot ({processes.log_tail(name)})", lambda: resolve(port))
+    wait_for(f"Knot ({processes.log_tail(name)})", lambda: resolve(port), 60)
     # Knot chooses the cores of its threads itself.
     for thread in Path(f"/proc/{process.pid}/task").iterdir():
         os.sched_setaffinity(int(thread.name), {SERVER_CORE})
-    return Peer("Knot, online signing" if signs else "Knot", port, (process.pid,))
+    return process.pid

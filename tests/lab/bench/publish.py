@@ -1,4 +1,4 @@
-"""Writes the results of a whole run into docs/concepts/performance.md, with a chart."""
+"""Writes the results of a run into docs/concepts/performance.md, with a chart."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ import statistics
 import subprocess
 import textwrap
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
+from tests.lab.bench.breadth import summary as breadth
 from tests.lab.bench.comparison import Row
 from tests.lab.bench.proxy.scenarios import SCENARIOS
 
@@ -24,6 +25,7 @@ VERSION_COMMANDS = {
     "gdnsd": ("gdnsd",),
     "Knot": ("knotd", "--version"),
 }
+WORST_ROWS = 10
 # The chart, in pixels
 WIDTH = 720
 BARS_LEFT = 90
@@ -31,7 +33,7 @@ BAR_WIDTH_MAX = 420
 LINE = 20
 
 
-def describe_machine(programs: Iterable[str] = VERSION_COMMANDS) -> str:
+def describe_machine(programs: Iterable[str]) -> str:
     versions = [f"Python {platform.python_version()}"]
     for name in programs:
         done = subprocess.run(VERSION_COMMANDS[name], capture_output=True, text=True, check=False)
@@ -41,51 +43,88 @@ def describe_machine(programs: Iterable[str] = VERSION_COMMANDS) -> str:
     return f"{os.cpu_count()} cores (load average {load:.1f}) with {', '.join(versions)}"
 
 
-def write(root: Path, results: Mapping[str, Sequence[Row]], machine: str) -> None:
-    """Replaces the results in the documents of the checkout at `root`."""
-    date = time.strftime("%Y-%m-%d")
-    cpu = results["cpu"]
-    edge, region = results["footprint"]
+def write(
+    root: Path, results: Mapping[str, Sequence[Row]], describe: Callable[[Sequence[str]], str]
+) -> None:
+    """Replaces the results of these groups in the checkout at `root`. `describe` is like `describe_machine`."""
 
-    (root / "docs/concepts/performance.svg").write_text(chart(cpu))
-    _replace_results(
-        root / "docs/concepts/performance.md",
-        _wrap(f"Measured on {date}, on {machine}. {_legend(cpu[0])}"),
+    def replace(start: str, rows: Sequence[Row], *paragraphs: str) -> None:
+        peers = [name for name in VERSION_COMMANDS if any(name in row.figures for row in rows)]
+        when = f"Measured on {time.strftime('%Y-%m-%d')}, on {describe(peers)}."
+        opening = _wrap(f"{when} {_legend(rows[0])}" if rows[0].samples else when)
+        _replace_results(root / "docs/concepts/performance.md", start, opening, *paragraphs)
+
+    if "cpu" in results:
+        (root / "docs/concepts/performance.svg").write_text(chart(results["cpu"]))
+        replace("written", [*results["cpu"], *results["dns"]], *_main_results(results))
+    for group, (name, write_section) in SECTIONS.items():
+        if group in results:
+            replace(f"{name} written", results[group], write_section(results[group]))
+
+
+def _main_results(results: Mapping[str, Sequence[Row]]) -> list[str]:
+    edge, region = results["footprint"]
+    return [
         "![The CPU time of a request, as in the table below](performance.svg)",
-        _table("CPU time of a request", [*cpu, *results["memory"]], PROXIES),
+        _table("CPU time of a request", [*results["cpu"], *results["memory"]], PROXIES),
         _table("CPU time of a DNS answer", results["dns"], NAME_SERVERS),
         _counts_table(results["instructions"]),
         _wrap(
             f"With the sample configuration, {edge.what} uses {edge.figure('gslb')} of memory, and "
             f"{region.what} {region.figure('gslb')}."
         ),
-    )
-    write_latency(root, results["latency"], machine)
-    write_idle(root, results["idle"], machine)
+    ]
 
 
-def write_latency(root: Path, rows: Sequence[Row], machine: str) -> None:
-    rounds = len(rows[0].samples["gslb"])
-    _replace_results(
-        root / "docs/concepts/performance.md",
-        _wrap(
-            f"Measured on {time.strftime('%Y-%m-%d')}, on {machine}. "
-            f"Times are medians of {rounds} runs, with their range."
-        ),
-        _table("latency of a request", rows, PROXIES[:2]),
-        start="<!-- latencies written by make bench -->",
-    )
+def _latency_table(rows: Sequence[Row]) -> str:
+    return _table("latency of a request", rows, PROXIES[:2])
 
 
-def write_idle(root: Path, rows: Sequence[Row], machine: str) -> None:
+def _idle_table(rows: Sequence[Row]) -> str:
     lines = [["share of a core", *(row.what for row in rows)], ["---"] + ["---:"] * len(rows)]
     lines += [[name, *(row.figure(name) for row in rows)] for name in ("gslb", "HAProxy")]
-    _replace_results(
-        root / "docs/concepts/performance.md",
-        _wrap(f"Measured on {time.strftime('%Y-%m-%d')}, on {machine}."),
-        _markdown(lines),
-        start="<!-- idle costs written by make bench -->",
-    )
+    return _markdown(lines)
+
+
+def _breadth_tables(rows: Sequence[Row]) -> str:
+    """The means, and the worst rows."""
+    rows = breadth.with_peers(rows)
+    means = breadth.means(rows)
+    lines = [
+        ["gslb's CPU time, as a multiple of that of", *means],
+        ["---"] + ["---:"] * len(means),
+        ["geometric mean", *(f"{mean:.2g}" for mean, _ in means.values())],
+        ["kinds of work", *(str(count) for _, count in means.values())],
+    ]
+    high = sum(breadth.to_cheapest(row) > breadth.HIGH_RATIO for row in rows)
+    sentence = f"Kinds of work that cost over {breadth.HIGH_RATIO} times the cheapest peer: {high}."
+    names = "gslb", *breadth.PEERS
+    worst = [["the worst", *names, "gslb / cheapest"], ["---"] + ["---:"] * (len(names) + 1)]
+    worst += [
+        [row.what, *_medians(row, names), f"{breadth.to_cheapest(row):.1f}"]
+        for row in rows[:WORST_ROWS]
+    ]
+    return "\n\n".join([_markdown(lines), sentence, _markdown(worst)])
+
+
+def _commands_table(rows: Sequence[Row]) -> str:
+    names = "gslb", "HAProxy"
+    lines = [["CPU time", *names], ["---", "---:", "---:"]]
+    return _markdown(lines + [[row.what, *_medians(row, names)] for row in rows])
+
+
+def _medians(row: Row, names: Sequence[str]) -> list[str]:
+    """Without their ranges, and empty for a program that has no such feature."""
+    return [row.median(name) if name in row.figures else "" for name in names]
+
+
+# The groups that can be published alone: the name in their mark on the page, and what follows it.
+SECTIONS = {
+    "breadth": ("breadth", _breadth_tables),
+    "commands": ("commands", _commands_table),
+    "latency": ("latencies", _latency_table),
+    "idle": ("idle costs", _idle_table),
+}
 
 
 def summary(results: Mapping[str, Sequence[Row]]) -> str:
@@ -104,12 +143,11 @@ def summary(results: Mapping[str, Sequence[Row]]) -> str:
 
 
 def _legend(row: Row) -> str:
-    return f"Times are medians of {len(row.samples['gslb'])} interleaved runs, with their range."
+    return f"Times are medians of {len(row.samples['gslb'])} interleaved runs."
 
 
-def _replace_results(
-    path: Path, *paragraphs: str, start: str = "<!-- written by make bench -->"
-) -> None:
+def _replace_results(path: Path, mark: str, *paragraphs: str) -> None:
+    start = f"<!-- {mark} by make bench -->"
     end = "<!-- end of results -->"
     before, rest = path.read_text().split(start)
     _, after = rest.split(end, 1)

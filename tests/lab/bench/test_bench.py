@@ -21,6 +21,8 @@ from gslb.balancer.proxy.proxy import Proxy
 from gslb.http.sweeper import Sweeper
 from tests.lab.bench import dns_load, load, publish
 from tests.lab.bench.__main__ import GROUPS, parse_arguments
+from tests.lab.bench.breadth import summary
+from tests.lab.bench.breadth.clients import Response
 from tests.lab.bench.comparison import Row, by_turns
 from tests.lab.bench.footprint import ROOT
 from tests.lab.bench.machine import NotMeasuredError, cpu_seconds, memory_mib, wait_for
@@ -146,6 +148,41 @@ def test_the_tracer_counts_only_on_demand_and_leaves_out_the_sweep(tmp_path):
     assert (Proxy._sweep.__qualname__, Sweeper._resume.__qualname__) == tracer.PERIODIC
 
 
+def work(what, **figures):
+    return Row(what, "µs", figures, {name: [each] for name, each in figures.items()})
+
+
+def test_the_summary_compares_each_row_with_its_cheapest_peer():
+    rows = [
+        work("a", gslb=20, nginx=10, HAProxy=40),
+        work("b", gslb=80, nginx=20, HAProxy=10),
+        work("without a peer", gslb=1000),
+    ]
+    assert summary.describe(summary.with_peers(rows), "gslb") == (
+        "gslb, the geometric mean of 2 kinds of work: 4.00 times the cheapest peer, 2.83 times nginx, "
+        "2.00 times HAProxy\n  1 cost over 3 times the cheapest peer; the worst is 8.0: b"
+    )
+
+
+@pytest.mark.parametrize(
+    ("response", "error"),
+    [
+        (b"HTTP/1.1 502 \r\nContent-Encoding: gzip\r\nContent-Length: 0\r\n\r\n", "wrong response"),
+        (b"HTTP/1.1 200 \r\nContent-Length: 0\r\n\r\n", "wrong response"),
+        (b"HTTP/1.1 200 \r\nContent-Encoding: gzip\r\nContent-Length: 2\r\n\r\nx", "closed"),
+        (b"HTTP/1.1 200 \r\nContent-Encoding: gzip\r\n\r\n1\r\nx\r\n", "closed"),
+    ],
+    ids=["an error", "without the feature", "cut", "without the last chunk"],
+)
+def test_work_that_was_not_done_is_no_measurement(response, error):
+    ours, theirs = socket.socketpair()
+    with ours:
+        with theirs:
+            theirs.sendall(response)
+        with pytest.raises(NotMeasuredError, match=error):
+            Response(field=b"content-encoding").read(ours)
+
+
 def test_publishing_replaces_the_results_and_keeps_the_rest(tmp_path):
     page = "docs/concepts/performance.md"
     (tmp_path / "docs/concepts").mkdir(parents=True)
@@ -161,13 +198,18 @@ def test_publishing_replaces_the_results_and_keeps_the_rest(tmp_path):
         "dns": [row] * 3,
         "latency": [Row("a latency", "µs", figures, row.samples)],
         "idle": [Row("a kind", "%", {"gslb": 0.3, "HAProxy": 0})],
+        "breadth": [work("cheap", gslb=20, nginx=10, Caddy=40), work("dear", gslb=80, Knot=10)],
+        "commands": [work("a command", gslb=300)],
     }
 
-    publish.write(tmp_path, results, "a machine")
+    publish.write(tmp_path, results, lambda peers: "a machine")
 
     text = (tmp_path / page).read_text()
     assert "| a latency | 90 µs (90 to 90) |" in text
     assert "| gslb | 0.3 % |\n| HAProxy | 0.0 % |" in text
+    assert "| geometric mean | 4 | 2 | 0.5 | 8 |\n| kinds of work | 2 | 1 | 1 | 1 |" in text
+    assert "| dear | 80 µs |  |  |  | 10 µs | 8.0 |\n| cheap |" in text
+    assert "| a command | 300 µs |  |" in text
     assert "| full stack" not in text
     assert text.endswith((ROOT / page).read_text()[-500:])
     for output in (text, publish.summary(results)):

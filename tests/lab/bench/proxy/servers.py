@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import secrets
 import subprocess
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,7 @@ from tests.lab.bench.proxy.scenarios import (
 from tests.lab.bench.proxy.users import LARGE_BODY
 from tests.support.clusters.sandbox import free_port
 
+Command = Sequence[str | Path]
 CIPHER = "TLS_AES_128_GCM_SHA256"  # Caddy's choice, which can't be configured
 OPENSSL_CONF = f"""openssl_conf = main
 [main]
@@ -79,8 +81,8 @@ class Proxy:
     tcp_port: int = 0  # see `Scenario.keeps_idle`
 
 
-def start_site(processes: Processes, scenario: Scenario, address: str) -> Site:
-    """Starts the backends. A small body names its server and its target, and each response has its own ETag."""
+def create_site(processes: Processes, scenario: Scenario, address: str) -> Site:
+    """Chooses the ports of the backends, and writes the certificate."""
     folder = processes.folder
     ports = tuple(free_port() for _ in range(1 if scenario.frontdoor else 3))
     # HAProxy finds the key by this name.
@@ -98,10 +100,17 @@ def start_site(processes: Processes, scenario: Scenario, address: str) -> Site:
     command += ["-out", str(site.certificate), "-keyout", str(site.key)]
     subprocess.run(command, check=True, capture_output=True)
     site.write("openssl.conf", OPENSSL_CONF)
+    return site
+
+
+def start_site(processes: Processes, scenario: Scenario, address: str) -> Site:
+    """Starts the backends. A small body names its server and its target, and each response has its own ETag."""
+    site = create_site(processes, scenario, address)
+    folder = processes.folder
     (folder / "large").write_bytes(LARGE_BODY)
 
     tls = "ssl" if scenario.frontdoor else ""
-    listen = " ".join(f"listen {address}:{port} {tls};" for port in (*ports, site.beta))
+    listen = " ".join(f"listen {address}:{port} {tls};" for port in (*site.servers, site.beta))
     inner_port = free_port()
     http = f"""
         upstream inner {{ server {address}:{inner_port}; keepalive 64; }}
@@ -128,12 +137,12 @@ def start_site(processes: Processes, scenario: Scenario, address: str) -> Site:
                 proxy_set_header X-Port $server_port;
             }}
         }}"""
-    _start_nginx(site, "backends", http, LOAD_CORE)
+    start_nginx(site, "backends", http, LOAD_CORE)
     wait_for("the backends", lambda: accepts(site.beta, address))
     return site
 
 
-def _start_nginx(site: Site, name: str, http: str, core: int) -> int:
+def start_nginx(site: Site, name: str, http: str, core: int) -> int:
     kinds = "client_body", "proxy", "fastcgi", "uwsgi", "scgi"
     temporary = " ".join(f"{kind}_temp_path {kind};" for kind in kinds)
     text = f"""
@@ -160,42 +169,75 @@ def _start_nginx(site: Site, name: str, http: str, core: int) -> int:
 def gslb(site: Site, name: str, *command: str | Path) -> Proxy:
     """A region node, or an edge that forwards. It has no Redis."""
     port, tcp_port = free_port(), free_port()
-    folder = site.processes.folder / name
-    log = folder / "access.log"
+    log = site.processes.folder / name / "access.log"
     tls = {"certificates": [{"certificate": str(site.certificate), "key": str(site.key)}]}
     listener = {"address": f"{site.address}:{port}", "tls": tls, "http2": True}
-    region: dict[str, Any] = {"region": "eu", "location": {"latitude": 53.3, "longitude": -6.3}}
-    edge = {
-        "workers": 1,
-        "dns": {"listen": [f"127.0.0.1:{free_port()}"]},
-        "admin": {"listen": f"127.0.0.1:{free_port()}"},
-        "frontdoor": {"listen": []},
-    }
     if site.scenario.frontdoor:
-        node = "edge", "--name", "edge-1"
-        edge["frontdoor"] = {"listen": [listener], "mode": "proxy"}
-        region["targets"] = [site.address]
-        region["url"] = f"https://{site.address}:{site.servers[0]}"
-        region["check"] = {"type": "http", "path": "/"}
+        frontdoor = {"listen": [listener], "mode": "proxy"}
+        pid = start_frontdoor(site, name, command, frontdoor, site.servers[0])
     else:
-        node = "region", "--name", "eu"
-        region["addresses"] = [site.address]
-        region["url"] = f"https://{site.address}:{port}"
-        region["balancer"] = _gslb_balancer(site, listener, log, tcp_port)
+        balancer = _gslb_balancer(site, listener, log, tcp_port)
+        pid = start_region(site, name, command, balancer, f"https://{site.address}:{port}")
+    return Proxy(name, pid, port, log, tcp_port=tcp_port)
+
+
+def start_frontdoor(
+    site: Site, name: str, command: Command, frontdoor: dict[str, Any], region_port: int
+) -> int:
+    """Starts an edge with one region, which has HTTPS at `region_port`. Returns the process id."""
+    region = {
+        "targets": [site.address],
+        "url": f"https://{site.address}:{region_port}",
+        "check": {"type": "http", "path": "/"},
+    }
+    return _start_node(site, name, [*command, "edge", "--name", "edge-1"], region, frontdoor, [])
+
+
+def start_region(
+    site: Site,
+    name: str,
+    command: Command,
+    balancer: dict[str, Any],
+    url: str,
+    redis: Sequence[str] = (),
+) -> int:
+    """Starts a region node with one worker. Returns the process id."""
+    balancer = {"workers": 1, "admin": f"127.0.0.1:{free_port()}"} | balancer
+    region = {"addresses": [site.address], "url": url, "balancer": balancer}
+    node = [*command, "region", "--name", "eu"]
+    return _start_node(site, name, node, region, {"listen": []}, redis)
+
+
+def _start_node(
+    site: Site,
+    name: str,
+    command: Command,
+    region: dict[str, Any],
+    frontdoor: dict[str, Any],
+    redis: Sequence[str],
+) -> int:
+    folder = site.processes.folder / name
+    keys = ("cookie", "cluster") if redis else ("cookie",)
     cluster = {
         "cluster": "bench",
-        "state": {"redis": [], "directory": str(folder / "state")},
+        "state": {"redis": redis, "directory": str(folder / "state")},
         "probe": {"ca": str(site.certificate)},
-        "secrets": {"cookie": {"file": "cookie.key"}},
-        "edge": edge,
+        "secrets": {key: {"file": f"{key}.key"} for key in keys},
+        "edge": {
+            "workers": 1,
+            "dns": {"listen": [f"127.0.0.1:{free_port()}"]},
+            "admin": {"listen": f"127.0.0.1:{free_port()}"},
+            "frontdoor": frontdoor,
+        },
         "zones": {HOST: {"nameservers": {"ns1": [site.address]}}},
         "services": {HOST: {"regions": ["eu"], "steering": ["failover"]}},
     }
-    site.write(f"{name}/cookie.key", secrets.token_hex(32))
+    region = {"region": "eu", "location": {"latitude": 53.3, "longitude": -6.3}} | region
+    for key in keys:
+        site.write(f"{name}/{key}.key", secrets.token_hex(32))
     site.write(f"{name}/gslb.yaml", json.dumps(cluster, indent=1))  # JSON is YAML 1.2
     site.write(f"{name}/eu.yaml", json.dumps(region, indent=1))
-    pid = site.start(name, *command, *node, "--config", folder)
-    return Proxy(name, pid, port, log, tcp_port=tcp_port)
+    return site.start(name, *command, "--config", folder)
 
 
 def _gslb_balancer(
@@ -205,7 +247,7 @@ def _gslb_balancer(
         "health": {"type": "http", "path": "/", "host": HOST},
         "servers": [{"host": site.address, "port": port} for port in site.servers],
     }
-    balancer = {"workers": 1, "listen": [listener], "admin": f"127.0.0.1:{free_port()}"}
+    balancer = {"listen": [listener]}
     if site.scenario.keeps_idle:
         return balancer | {
             "listen": [listener, {"address": f"{site.address}:{tcp_port}", "tcp": "raw"}],
@@ -277,7 +319,7 @@ def nginx(site: Site) -> Proxy:
         proxy_set_header X-Request-Id $pid-$connection-$connection_requests;
         proxy_set_header Forwarded "for=$remote_addr;proto=$scheme;host=$host";
         server {{ listen {site.address}:{port} ssl http2; {server} }}"""
-    return Proxy("nginx", _start_nginx(site, "nginx", http, SERVER_CORE), port, log)
+    return Proxy("nginx", start_nginx(site, "nginx", http, SERVER_CORE), port, log)
 
 
 def haproxy(site: Site) -> Proxy:
