@@ -36,7 +36,7 @@ from gslb.control.overrides.models import (
     OverrideRequest,
     RegionRisks,
 )
-from gslb.control.overrides.previews import OverridePreview
+from gslb.control.overrides.preview_responses import OverridePreview
 from gslb.errors import GslbError
 from gslb.health.overrides import PERCENT_MAX, ActiveOverride, matches, weight_action
 from gslb.model import NodeId, OverrideTarget

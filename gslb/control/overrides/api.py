@@ -11,7 +11,8 @@ from gslb.config.compile.plan import safety_rules
 from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.models import OverrideList, OverrideRequest, RegionRisks
-from gslb.control.overrides.previews import OverridePreview, OverridePreviews
+from gslb.control.overrides.preview_responses import OverridePreview
+from gslb.control.overrides.previews import OverridePreviews
 from gslb.control.overrides.requests import override_for
 from gslb.control.overrides.resolution import Facts
 from gslb.control.overrides.safety import (

@@ -26,6 +26,7 @@ from gslb.control.plans.comparison.answers import (
     regions_of,
     steered_by,
 )
+from gslb.control.status.client_groups import ClientGroup, Measured, Shares
 from gslb.model import Location, Plan, Service, Status
 from gslb.model.keys import doc
 from gslb.steering.geo.locate import Locator
@@ -38,24 +39,6 @@ KINDS_MAX = 4
 SAMPLE_SIZE = 400  # subnets that represent all clients if none are known
 # About this many subnets are steered for a map. Locations share them by size, and each gets at least one.
 HASH_SAMPLES = 100
-
-Shares = Mapping[str, float]
-Measured = Annotated[
-    bool, doc("true: the clients of recent DNS queries; false: estimates from a built-in sample")
-]
-
-
-@dataclass(frozen=True, slots=True)
-class ClientGroup:
-    """The clients at one location."""
-
-    network: Annotated[str, doc("one of their subnets, which can be passed to `gslb explain`")]
-    country: str
-    latitude: float
-    longitude: float
-    share: Annotated[float, doc("their share of all clients")]
-    current: Annotated[Shares, doc("the share of these clients that each region gets")]
-    previous: Annotated[Shares, doc("the same at the time with which the map compares")]
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
-from gslb.control.overrides.previews import OverridePreview
+from gslb.control.overrides.preview_responses import OverridePreview
 from gslb.control.preflight.models import PROBES_MAX, ServiceTakeover, TakeoverFacts
 from gslb.control.rollout.models import ProbeRound, TargetResult
 from gslb.control.status.cluster_responses import ClusterResponse

@@ -16,7 +16,7 @@ from gslb.config.schema.alerts import traits_of
 from gslb.config.schema.config import Config
 from gslb.config.validate.access_notes import RouteTable
 from gslb.config.validate.route_differences import route_differences
-from gslb.control.overrides.previews import OverridePreview
+from gslb.control.overrides.preview_responses import OverridePreview
 from gslb.control.preflight.models import ServiceTakeover, TakeoverFacts, ZoneServers
 from gslb.control.preflight.takeover import public_tcp_listeners, requested_hosts
 from gslb.control.rollout.models import TargetResult

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.control.status import client_map_api as client_map
-from gslb.control.status.client_map import ClientGroup
+from gslb.control.status.client_groups import ClientGroup
 from gslb.model import (
     Leadership,
     Location,
