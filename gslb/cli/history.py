@@ -18,6 +18,7 @@ from gslb.cli.cluster import node_urls
 from gslb.cli.layout import echo
 from gslb.cli.options import node_options
 from gslb.cli.status_screen import describe_event
+from gslb.common.text import percent
 from gslb.control.status.history.models import (
     READ_MAX,
     EventResponse,
@@ -26,7 +27,6 @@ from gslb.control.status.history.models import (
     PastOverride,
 )
 from gslb.control.status.history.period import period
-from gslb.control.status.impact import percent
 from gslb.errors import GslbError
 
 LINES_MAX = 100  # event lines shown without --from

@@ -23,9 +23,8 @@ from gslb.cli.layout import echo
 from gslb.cli.options import duration, node_options, together
 from gslb.cli.server_wait import wait_for_servers
 from gslb.cli.terminal import Output, escape
-from gslb.common.json_documents import json_fields
+from gslb.common.json_documents import from_json, json_fields
 from gslb.common.text import some_names
-from gslb.config.schema.plugins import validate
 from gslb.control.cluster.nodes.models import NodeStatus
 from gslb.control.cluster.sync.models import StoreEndpointStatus, StoreStatus
 from gslb.control.overrides.models import (
@@ -65,7 +64,7 @@ def _wait_time(context: click.Context, option: click.Parameter, text: str | None
 def _request_field(_: click.Context, option: click.Parameter, text: str | None) -> str | None:
     """Refuse a value that the nodes would refuse, before any of them is asked."""
     try:
-        validate(fields_of(OverrideRequest)[str(option.name)].rebuild_annotation(), text)
+        from_json(fields_of(OverrideRequest)[str(option.name)].rebuild_annotation(), text)
     except ValidationError as error:
         reason = error.errors()[0]["msg"].removeprefix("Value error, ")
         raise click.UsageError(f"{option.opts[0]}: {reason}") from None

@@ -15,8 +15,8 @@ from gslb.cli.cluster import node_urls, region_urls
 from gslb.cli.history import DAY_S, TIMEOUT_S, format_time
 from gslb.cli.terminal import Table, escape
 from gslb.common.text import counted
-from gslb.control.traffic.history.database import AGE_MAX_S
 from gslb.control.traffic.history.models import (
+    AGE_MAX_S,
     INTERVAL_S,
     RegionSeries,
     ServerMetrics,

@@ -11,11 +11,10 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime, tzinfo
 
 from gslb.cli import layout
-from gslb.common.text import NAMES_MAX, quoted, some_names
+from gslb.common.text import NAMES_MAX, percent, quoted, some_names
 from gslb.control.status.cluster_responses import ClusterNode, ClusterRegion, ClusterResponse
 from gslb.control.status.history.entries import SHARED_KINDS
 from gslb.control.status.history.models import EventResponse
-from gslb.control.status.impact import percent
 from gslb.control.traffic.models import REPORTED_S
 from gslb.health.overrides import FORWARD, WEIGHT
 from gslb.model.units import rough_duration

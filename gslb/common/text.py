@@ -26,6 +26,11 @@ def counted(count: int, noun: str) -> str:
     return f"{count:,} {noun}" if count == 1 else f"{count:,} {noun}s"
 
 
+def percent(share: float) -> str:
+    """Format a share as a percentage, such as `4 %` or `0.03 %`."""
+    return f"{100 * share:.0f} %" if share >= 0.01 else f"{100 * share:.1g} %"
+
+
 def one_line(text: str) -> str:
     """Replace line breaks, and characters that could hide or reorder others, by spaces."""
     if text.isprintable():

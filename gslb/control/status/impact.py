@@ -34,7 +34,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from operator import attrgetter
 
-from gslb.common.text import NAMES_MAX, some_names
+from gslb.common.text import NAMES_MAX, percent, some_names
 from gslb.config.schema.alerts import traits_of
 from gslb.control.health.problems.pools import FAILING_SHARE
 from gslb.control.problems.merge import ClusterProblem, Key
@@ -666,8 +666,3 @@ def _gaps(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
     }
     for name in sorted(with_failed_address.intersection(counted)):
         yield name, "Health checks fail for an address of {}; unanswered requests aren't counted"
-
-
-def percent(share: float) -> str:
-    """Format a share as a percentage, such as `4 %` or `0.03 %`."""
-    return f"{100 * share:.0f} %" if share >= 0.01 else f"{100 * share:.1g} %"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gslb.common.text import Untrusted, counted, one_line, quoted, some_names
+from gslb.common.text import Untrusted, counted, one_line, percent, quoted, some_names
 
 
 def test_a_long_list_of_names_is_shortened():
@@ -57,3 +57,7 @@ def test_untrusted_text_cannot_be_added_to_a_message():
         _ = "for " + Untrusted("/a")
     with pytest.raises(TypeError):
         ", ".join([Untrusted("/a")])
+
+
+def test_a_small_share_is_not_shown_as_zero():
+    assert [percent(share) for share in (0.04, 0.0003)] == ["4 %", "0.03 %"]

@@ -14,6 +14,7 @@ from operator import attrgetter
 
 from gslb.common.sqlite_file import SqliteFile
 from gslb.control.traffic.history.models import (
+    AGE_MAX_S,
     HistoryReply,
     HistoryRequest,
     ServerSample,
@@ -23,7 +24,6 @@ from gslb.control.traffic.history.samples import most_notable
 from gslb.model import ServerKey
 
 FILE = "metrics.db"
-AGE_MAX_S = 7 * 86_400
 SIZE_MAX_BYTES = 256 << 20
 DISK_SHARE_MAX = 0.25  # of the space that would be free without this file
 # A write deletes at most this many minutes, so a clock that is briefly years ahead does little harm.

@@ -23,6 +23,7 @@ from gslb.control.traffic.server_table import STATE_MAX, Cell
 from gslb.model.keys import doc
 
 INTERVAL_S = 60  # of the stored samples
+AGE_MAX_S = 7 * 86_400
 STEPS_MAX = 60  # a longer time range has longer steps
 SERVERS_MAX = 100  # in the reply of one node, which then has about a megabyte of JSON
 REQUESTS_MAX = 4  # that a node sends at a time, or answers

@@ -8,7 +8,6 @@ from gslb.common.json_documents import to_json
 from gslb.control.status.cluster_view import (
     cluster_view,
 )
-from gslb.control.status.impact import percent
 from gslb.model import Leadership, RegionStatus, State, Status
 from gslb.model.problems import ProblemState
 from tests.support.control.cluster_facts import (
@@ -230,10 +229,6 @@ def test_no_region_is_left_only_if_all_are_down_and_none_counts_requests():
     assert text({}, **down) == "No healthy region is left for service-0"
     assert text({}, eu_west=State.DOWN, us_east=State.UP) == ""
     assert text({"eu-west/a": node("eu-west")}, **down) == "The measured error rate is normal"
-
-
-def test_a_small_share_is_not_shown_as_zero():
-    assert [percent(share) for share in (0.04, 0.0003)] == ["4 %", "0.03 %"]
 
 
 def test_a_region_cannot_dilute_the_error_rate_of_another():
