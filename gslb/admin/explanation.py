@@ -1,16 +1,37 @@
-"""The response of `GET /explain`."""
+"""The client in a request to `GET /explain`, and the response."""
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated
 
+from gslb.errors import GslbError
 from gslb.health.regions.evidence import RegionEvidence
 from gslb.model import State, TrafficWeight
 from gslb.model.keys import doc
 
 FRONT_DOOR = "front door"  # its key in `Explanation.answers`
+
+
+class ExplainError(GslbError):
+    """There is no such service, or the client is not an address."""
+
+
+def parse_client(text: str) -> tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, int]:
+    """Return a client's prefix, and its address as an integer.
+
+    Raises:
+        ExplainError: If the text is not an IP address or prefix.
+    """
+    try:
+        network = ipaddress.ip_network(text, strict=False)
+    except ValueError:
+        raise ExplainError(
+            f"{text!r} is not an IP address or prefix: write 81.2.69.142 or 203.0.113.0/24"
+        ) from None
+    return network, int(network.network_address)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,7 +13,6 @@ served there: eu-west is down." A region that the client may not get, as outside
 
 from __future__ import annotations
 
-import ipaddress
 import math
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -23,9 +22,11 @@ from gslb.admin.explanation import (
     FRONT_DOOR,
     ExplainedAnswer,
     ExplainedRegion,
+    ExplainError,
     Explanation,
     NamedLocation,
     SteeringNote,
+    parse_client,
 )
 from gslb.common.json_documents import json_fields
 from gslb.config.files.zone_names import zone_of
@@ -33,7 +34,6 @@ from gslb.edge.dns.answers import resolve
 from gslb.edge.dns.wire import AAAA, CLASS_IN, A
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zones import Zones
-from gslb.errors import GslbError
 from gslb.health.regions.evidence import RegionEvidence
 from gslb.health.regions.region_reports import RegionReports
 from gslb.model import (
@@ -70,10 +70,6 @@ PRIVATE_SUBNET_NOTE = (
 )
 
 
-class ExplainError(GslbError):
-    """There is no such service, or the client is not an address."""
-
-
 class CompiledZones:
     """Caches the zones of the last Plan. They are compiled on demand: large ones take 50 ms."""
 
@@ -106,21 +102,6 @@ class ExplainInput:
     pool_reports: RegionReports = field(default_factory=dict)
     forwarding_regions: Callable[[str], Collection[str]] = lambda _: ()
     never_reached: Collection[str] = ()
-
-
-def parse_client(text: str) -> tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, int]:
-    """Return a client's prefix, and its address as an integer.
-
-    Raises:
-        ExplainError: If the text is not an IP address or prefix.
-    """
-    try:
-        network = ipaddress.ip_network(text, strict=False)
-    except ValueError:
-        raise ExplainError(
-            f"{text!r} is not an IP address or prefix: write 81.2.69.142 or 203.0.113.0/24"
-        ) from None
-    return network, int(network.network_address)
 
 
 def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Explanation:

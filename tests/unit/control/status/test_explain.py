@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from gslb.admin.explanation import Explanation
+from gslb.admin.explanation import ExplainError, Explanation
 from gslb.cli.render import evidence, print_explanation
 from gslb.common.json_documents import from_json, to_json
-from gslb.control.status.explain import CompiledZones, ExplainError, ExplainInput, explain
+from gslb.control.status.explain import CompiledZones, ExplainInput, explain
 from gslb.health.regions.evidence import Evidence
 from gslb.health.regions.region_reports import pool_reports
 from gslb.model import (
