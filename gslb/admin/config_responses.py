@@ -7,8 +7,6 @@ from dataclasses import dataclass
 from typing import Annotated
 
 from gslb.balancer.own_address import is_loopback
-from gslb.config.compile.plan import edge_settings
-from gslb.config.schema.config import Config
 from gslb.model.keys import doc
 
 
@@ -37,19 +35,7 @@ class AdminUrls:
 
     node: str
     nodes: Sequence[NodeAddress]
-
-
-def configured_nodes(config: Config) -> list[NodeAddress]:
-    """Return the edges, and then the regions that have nodes."""
-    edges = [
-        NodeAddress(name, admin_url(config, edge_settings(config, name).admin), is_edge=True)
-        for name in config.edges or ["edge-1"]
-    ]
-    regions = [
-        NodeAddress(name, admin_url(config, balancer.admin), is_edge=False)
-        for name, balancer in config.balancers.items()
-    ]
-    return edges + regions
+    yaml_version: Annotated[str, doc("a hash of the YAML files of that configuration")] = ""
 
 
 def connect_address(listen: str) -> str:
@@ -59,8 +45,7 @@ def connect_address(listen: str) -> str:
     return f"{loopback}:{port}" if loopback else listen
 
 
-def admin_url(config: Config, address: str) -> str:
+def admin_url(address: str, *, has_tls: bool) -> str:
     """Return the admin URL for a listen address. A node accepts plain HTTP from its own host."""
     address = connect_address(address)
-    is_local = is_loopback(address)
-    return f"http://{address}" if config.admin.tls is None or is_local else f"https://{address}"
+    return f"https://{address}" if has_tls and not is_loopback(address) else f"http://{address}"

@@ -11,44 +11,25 @@ Files only help to find a running node, because they may be older or newer than 
 
 from __future__ import annotations
 
-import contextlib
 import os
-import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from functools import cache
 from pathlib import Path
 
 from gslb.admin import client
 from gslb.admin.access_file import ACCESS_FILE, Access, AdminUrl
-from gslb.admin.config_responses import (
-    ActiveConfig,
-    AdminUrls,
-    NodeAddress,
-    configured_nodes,
-    connect_address,
-)
+from gslb.admin.config_responses import ActiveConfig, NodeAddress
 from gslb.admin.operators import CONFIG
 from gslb.admin.unix_socket import installed_sockets
 from gslb.cli import options
-from gslb.cli.answers import is_local, request_all, request_first
+from gslb.cli.answers import is_local, request_first
 from gslb.cli.layout import echo
+from gslb.cli.running_nodes import ask_node, nodes_of_loaded_files
 from gslb.config.files.deploy_keys import has_public_keys
-from gslb.config.files.texts import ConfigTexts, Revision
-from gslb.config.files.yaml_reader import FILE_BYTES_MAX
-from gslb.config.files.zone_cache import NoZones
-from gslb.config.load import NAME_FOLDER, load, read_text
-from gslb.config.schema.cluster import AdminSection
-from gslb.config.schema.config import MAIN_FILE, Config
-from gslb.config.schema.region import BalancerSection
-from gslb.errors import ConfigError, GslbError
+from gslb.config.files.texts import NAME_FOLDER, ConfigTexts, Revision
+from gslb.errors import GslbError
 from gslb.model import NodeId
-
-# A hung node on this host must not delay an urgent command. It keeps its name from the files.
-NAME_TIMEOUT_S = 1.0
-_COMMENT = re.compile(r"#.*")
-# As in `admin: "[::1]:9471"` or `admin: {listen: 0.0.0.0:9470}`, on any number of lines.
-_ADMIN_ADDRESS = re.compile(r"""admin(?:[\s"':{]|listen)++([\d.]+:\d+|\[[\da-fA-F:]+\]:\d+)""")
-
 
 # Nodes
 
@@ -110,12 +91,16 @@ def _find_nodes(directory: Path) -> list[NodeAddress]:
     if find_access(directory):
         raise GslbError(f"this command doesn't use {ACCESS_FILE}: run it on the host of a node")
     installed = _installed_nodes() if directory == options.INSTALLED_DIRECTORY else []
-    listed: Sequence[NodeAddress] = installed or _nodes_in_files(directory)
+    ask = cache(ask_node)
+    listed = installed or nodes_of_loaded_files(directory, ask)
+    if not listed:
+        from gslb.cli.nodes_in_files import nodes_in_files  # noqa: PLC0415 - it imports the schema
+
+        listed = nodes_in_files(directory, ask)
 
     running = []
-    for url in dict.fromkeys(node.url for node in listed if is_local(node.url)):
-        with contextlib.suppress(GslbError):
-            response = client.request(url, "/admin-urls", AdminUrls, timeout_s=NAME_TIMEOUT_S)
+    for url in dict.fromkeys(node.url for node in listed):
+        if response := ask(url):
             own = NodeId.parse(response.node)
             running.append(NodeAddress(own.name, url, is_edge=not own.instance))
             listed = response.nodes
@@ -192,60 +177,3 @@ def current_texts(directory: Path) -> ConfigTexts:
 def _note_sample(directory: Path) -> None:
     if options.is_sample(directory):
         echo(f"gslb: using the included sample; for your own, {NAME_FOLDER}", err=True)
-
-
-def load_settings(texts: ConfigTexts) -> Config:
-    """Load a configuration without the secrets and databases, which only its hosts have."""
-    return load(texts.directory, environment=None, geo_files=False, texts=texts)
-
-
-def _nodes_in_files(directory: Path) -> list[NodeAddress]:
-    """Return the nodes in the valid parts of the files, and print a warning for each error.
-
-    Nodes may still be running with an older configuration, so errors must not disable the commands.
-
-    Raises:
-        ConfigError: If the files have errors, and lead to no node.
-    """
-    try:
-        return configured_nodes(load(directory, environment=None, geo_files=False, zones=NoZones()))
-    except ConfigError as error:
-        if isinstance(error.usable, Config):  # it lacks a region whose file can't be parsed
-            nodes = configured_nodes(error.usable)
-            broken = sorted(
-                {Path(one.file) for one in error.problems if one.file.endswith(".yaml")}
-            )
-            known = {node.url for node in nodes}
-            nodes += [node for node in _guess_nodes(broken) if node.url not in known]
-        else:
-            # A wrong directory must not lead to the nodes of another cluster.
-            is_ours = os.access(directory / MAIN_FILE, os.F_OK)
-            nodes = _guess_nodes(sorted(directory.glob("*.yaml"))) if is_ours else []
-        if not nodes:
-            raise
-        for problem in error.problems:
-            echo(f"warning: {problem}", err=True)
-        return nodes
-
-
-def _guess_nodes(files: Iterable[Path]) -> list[NodeAddress]:
-    """Find this host's admin addresses in files that can't be parsed, as after a syntax error.
-
-    One node that responds is enough, since it knows the others.
-    """
-    nodes = []
-    for path in files:
-        is_edge = path.name == MAIN_FILE
-        default = (
-            AdminSection().listen if is_edge else BalancerSection.model_fields["admin"].default
-        )
-        with contextlib.suppress(ValueError):
-            text = _COMMENT.sub("", read_text(path, FILE_BYTES_MAX))
-            addresses = _ADMIN_ADDRESS.findall(text) or [default]
-            nodes += [
-                NodeAddress(path.stem, f"http://{connect_address(one)}", is_edge)
-                for one in addresses
-            ]
-    local = {node.url: node.url for node in nodes if is_local(node.url)}
-    running = request_all(local, "/admin-urls", AdminUrls, timeout_s=NAME_TIMEOUT_S).received
-    return [node for node in nodes if node.url in running]

@@ -11,12 +11,13 @@ from urllib.parse import urlsplit
 import click
 
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
-from gslb.cli.cluster import current_texts, load_settings
+from gslb.cli.cluster import current_texts
 from gslb.cli.layout import columns, echo, verbatim, wrap
 from gslb.cli.options import config_option, json_option
 from gslb.common.json_documents import dumps
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.zone_names import by_zone, nameservers
+from gslb.config.load import load_settings
 from gslb.config.schema.config import Config
 from gslb.config.schema.services import ServiceSection
 from gslb.errors import GslbError, UnknownName

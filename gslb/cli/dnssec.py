@@ -12,11 +12,12 @@ from typing import Any
 import click
 
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, request_all, show
-from gslb.cli.cluster import current_texts, edge_urls, load_settings
+from gslb.cli.cluster import current_texts, edge_urls
 from gslb.cli.layout import echo, verbatim
 from gslb.cli.options import FILE, config_option, json_option, node_option, together
 from gslb.common.text import one_line
 from gslb.config.files.key_directory import COPY_AGAIN, KeyDirectory
+from gslb.config.load import load_settings
 from gslb.control.dns.dnssec.models import KeyCondition, KeysStatus, ZoneKeyStatus
 from gslb.control.dns.dnssec.progress import MARGIN_S
 from gslb.errors import GslbError, UnknownName

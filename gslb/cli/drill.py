@@ -11,7 +11,7 @@ import click
 
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
-from gslb.cli.cluster import active_config, current_texts, edge_urls, load_settings, texts_of
+from gslb.cli.cluster import active_config, current_texts, edge_urls, texts_of
 from gslb.cli.layout import echo
 from gslb.cli.options import (
     config_option,
@@ -23,6 +23,7 @@ from gslb.cli.options import (
 from gslb.cli.preflight import print_preflight
 from gslb.cli.terminal import Table, escape, new_console
 from gslb.common.linux import require_linux
+from gslb.config.load import load_settings
 from gslb.model.findings import parse_names
 from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.live import LiveDrill

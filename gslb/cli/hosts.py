@@ -11,7 +11,6 @@ from typing import Any
 import click
 
 from gslb.cli.answers import EXIT_OK
-from gslb.cli.cluster import load_settings
 from gslb.cli.init import (
     HostOptions,
     add_hosts,
@@ -27,6 +26,7 @@ from gslb.cli.recovery import recover
 from gslb.cli.skipped_hosts import skipped_hosts
 from gslb.common.text import some_names
 from gslb.config.files.texts import ConfigTexts
+from gslb.config.load import load_settings
 from gslb.config.schema.config import Config
 from gslb.errors import ConfigError, GslbError, UnknownName
 from gslb.model.findings import accept_option, unaccepted

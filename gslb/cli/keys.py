@@ -147,7 +147,8 @@ def _listed_keys(directory: Path, names: Iterable[str]) -> Mapping[str, tuple[st
         ConfigError: If no part of the configuration is usable.
         UnknownName: If one of ``names`` is not an edge or a region.
     """
-    from gslb.cli.cluster import current_texts, load_settings  # noqa: PLC0415 - slow import
+    from gslb.cli.cluster import current_texts  # noqa: PLC0415 - slow import
+    from gslb.config.load import load_settings  # noqa: PLC0415 - slow import
     from gslb.config.schema.config import Config  # noqa: PLC0415 - slow import
 
     try:

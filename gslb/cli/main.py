@@ -44,7 +44,7 @@ COMMANDS_BY_TASK = {
     ),
     "Change the configuration": (
         ("config", "config", "Print the active configuration."),
-        ("check", "node", "Check the files, certificates and keys."),
+        ("check", "check", "Check the files, certificates and keys."),
         ("plan", "plan", "Preview how a change affects clients."),
         ("apply", "apply", "Apply a configuration to the whole cluster."),
         ("rollback", "apply", "Undo the last apply."),
@@ -52,7 +52,7 @@ COMMANDS_BY_TASK = {
     ),
     "Find out what is happening": (
         ("status", "status", "Show the impact on clients, problems, and what to do."),
-        ("explain", "node", "Show which region a client gets, and why."),
+        ("explain", "explain", "Show which region a client gets, and why."),
         ("alerts", "alerts", "Show and silence alerts."),
         ("history", "history", "Show past failures, overrides and events."),
     ),

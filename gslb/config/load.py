@@ -17,11 +17,11 @@ from pydantic import ValidationError
 
 from gslb.config.files.diagnostics import remove_invalid, report
 from gslb.config.files.source import KeyChecks, Source
-from gslb.config.files.texts import ConfigTexts
+from gslb.config.files.texts import MAIN_FILE, NAME_FOLDER, ConfigTexts
 from gslb.config.files.yaml_reader import FILE_BYTES_MAX, Document, read
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.schema.cluster import ClusterFile
-from gslb.config.schema.config import MAIN_FILE, Config
+from gslb.config.schema.config import Config
 from gslb.config.schema.region import RegionFile
 from gslb.config.schema.short_forms import expand
 from gslb.config.validate.child_zones import check_ds_records
@@ -43,10 +43,6 @@ from gslb.model.keys import Section
 from gslb.model.regions import REGIONS_MAX
 
 CREDENTIALS = "$CREDENTIALS_DIRECTORY"
-NAME_FOLDER = (
-    "run this in the cluster's folder, or give the directory of gslb.yaml with --config or "
-    "GSLB_CONFIG"
-)
 SECRET_BYTES_MAX = 4096
 REMOVALS_MAX = 20  # rounds of removing invalid values from a file
 
@@ -166,6 +162,11 @@ def load(
     if problems or config is None:
         raise ConfigError(_in_order(problems, main.document.file), config)
     return config.model_copy(update={"tolerated": _in_order(tolerated, main.document.file)})
+
+
+def load_settings(texts: ConfigTexts) -> Config:
+    """Load a configuration without the secrets and databases, which only its hosts have."""
+    return load(texts.directory, environment=None, geo_files=False, texts=texts)
 
 
 def _in_order(problems: list[ConfigProblem], main_file: str) -> tuple[ConfigProblem, ...]:

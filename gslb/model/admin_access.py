@@ -13,6 +13,9 @@ from gslb.model.keys import Hint, doc, refusal
 from gslb.model.listeners import ListenTls
 from gslb.model.types import Name, Url
 
+# The default admin addresses.
+EDGE_ADMIN = "127.0.0.1:9470"
+REGION_ADMIN = "127.0.0.1:9471"
 OPERATORS_MAX = 256  # each request with a token is compared with all of them
 
 Scope = Literal["read", "operate"]

@@ -22,9 +22,8 @@ from gslb.admin.unix_socket import installed_sockets
 from gslb.config.files.credentials import added_credentials, credentials_of, trust_findings
 from gslb.config.files.deploy_keys import read_public_keys
 from gslb.config.files.source import KeyChecks
-from gslb.config.files.texts import ConfigTexts
+from gslb.config.files.texts import MAIN_FILE, ConfigTexts
 from gslb.config.load import load
-from gslb.config.schema.config import MAIN_FILE
 from gslb.control.rollout.models import KEY_PREFIX
 from gslb.errors import ConfigError, GslbError
 from gslb.model.findings import accept_option, unaccepted

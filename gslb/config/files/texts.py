@@ -15,6 +15,11 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from pathlib import Path
 
+MAIN_FILE = "gslb.yaml"
+NAME_FOLDER = (
+    "run this in the cluster's folder, or give the directory of gslb.yaml with --config or "
+    "GSLB_CONFIG"
+)
 UNPACKED_BYTES_MAX = 256 << 20
 
 
@@ -62,6 +67,11 @@ class ConfigTexts:
     def contents(self) -> Mapping[str, bytes]:
         """All texts that were read, by relative path."""
         return self._texts_read if self._saved_texts is None else self._saved_texts
+
+    def yaml_version(self, size_max: int) -> str:
+        """Return a hash of the YAML files, including misnamed ones, or raise `OSError`."""
+        names = (name for name in self.names() if name.lower().endswith((".yaml", ".yml")))
+        return _version({name: self.read(self.directory / name, size_max) for name in names})
 
     def pack(self) -> Revision:
         return Revision.of(self.contents)

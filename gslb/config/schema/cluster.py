@@ -34,6 +34,7 @@ from gslb.config.schema.services import (
 from gslb.health.overrides import SafetyRule
 from gslb.health.regions.probe_options import ProbeOptions
 from gslb.model import AdminAccess, Buffers, FrontDoorMode, Timeouts
+from gslb.model.admin_access import EDGE_ADMIN
 from gslb.model.keys import Hint, Section, WrittenAs, refusal
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.routes import UNLIMITED_BYTES, or_unlimited
@@ -187,9 +188,7 @@ class FrontDoorSection(Section):
 class AdminSection(Section):
     """The admin API of an edge: status, metrics, reload."""
 
-    listen: Listen = Field(
-        "127.0.0.1:9470", description="the address of the admin API and `/metrics`"
-    )
+    listen: Listen = Field(EDGE_ADMIN, description="the address of the admin API and `/metrics`")
 
 
 class EdgeSection(Section):

@@ -14,8 +14,6 @@ from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.errors import ConfigProblem, NoBalancer, UnknownName
 from gslb.model import SharedBytes
 
-MAIN_FILE = "gslb.yaml"
-
 
 class Config(ClusterFile):
     """The whole configuration, validated."""

@@ -22,6 +22,7 @@ from gslb.health.check import CHECKS, CheckRule
 from gslb.health.checks.http import HttpCheck
 from gslb.http.client_address import parse_address
 from gslb.model import Buffering, Buffers, InternalAddresses, Listener, Location, Timeouts
+from gslb.model.admin_access import REGION_ADMIN
 from gslb.model.keys import Hint, Section, WrittenAs, refusal
 from gslb.model.regions import has_path
 from gslb.model.routes import BodySize
@@ -169,9 +170,7 @@ class BalancerSection(Section):
         ),
     )
     listen: Annotated[Listeners, MinLen(1)] = Field(description="where HTTP is served")
-    admin: Listen = Field(
-        "127.0.0.1:9471", description="the address of the admin API and `/metrics`"
-    )
+    admin: Listen = Field(REGION_ADMIN, description="the address of the admin API and `/metrics`")
     trusted_proxies: TrustedProxies = ()
     real_ip_header: RealIpHeader = "X-Forwarded-For"
     trust_forwarded_host: bool = Field(

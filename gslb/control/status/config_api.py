@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Iterator
+from pathlib import Path
 
 from ruamel.yaml.nodes import MappingNode, Node, SequenceNode
 
-from gslb.admin.config_responses import ActiveConfig, AdminUrls, configured_nodes
+from gslb.admin.config_responses import ActiveConfig, AdminUrls
+from gslb.admin.configured_nodes import configured_nodes
 from gslb.admin.handlers import Operations
 from gslb.admin.operators import CONFIG
-from gslb.config.files.texts import Revision
-from gslb.config.files.yaml_reader import new_pure_parser
+from gslb.config.files.texts import ConfigTexts, Revision
+from gslb.config.files.yaml_reader import FILE_BYTES_MAX, new_pure_parser
 from gslb.control.plans.component import Plans
 from gslb.runtime.component import Component
 
@@ -36,6 +38,7 @@ class ConfigApi(Component):
     def __init__(self, node: str, plans: Plans) -> None:
         self._node = node
         self._plans = plans
+        self._yaml_versions: dict[str, str] = {}  # only for the version of the active revision
 
     def add_routes(self, api: Operations) -> None:
         api.get(CONFIG, "The active configuration; it needs the scope `operate`", self._config)
@@ -46,8 +49,16 @@ class ConfigApi(Component):
         packed = await asyncio.to_thread(_redacted, active)
         return ActiveConfig(self._node, active.version, bool(active.manifest), packed)
 
-    def _admin_urls(self) -> AdminUrls:
-        return AdminUrls(self._node, configured_nodes(self._plans.config))
+    async def _admin_urls(self) -> AdminUrls:
+        nodes = configured_nodes(self._plans.config)
+        active = self._plans.revisions.active
+        if active.packed and active.version not in self._yaml_versions:
+            self._yaml_versions = {active.version: await asyncio.to_thread(_yaml_version, active)}
+        return AdminUrls(self._node, nodes, self._yaml_versions.get(active.version, ""))
+
+
+def _yaml_version(revision: Revision) -> str:
+    return ConfigTexts(Path(), revision.unpack()).yaml_version(FILE_BYTES_MAX)
 
 
 def _redacted(revision: Revision) -> str:

@@ -16,9 +16,9 @@ from typing import Any
 
 from gslb.admin.access_file import new_admin_certificate
 from gslb.common.json_documents import JsonObject
-from gslb.config.files.texts import ConfigTexts
+from gslb.config.files.texts import MAIN_FILE, ConfigTexts
 from gslb.config.files.yaml_reader import read
-from gslb.config.schema.config import MAIN_FILE, Config
+from gslb.config.schema.config import Config
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.short_forms import expand
 from gslb.model import host_of

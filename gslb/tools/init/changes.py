@@ -18,9 +18,9 @@ from gslb.admin.operators import fingerprint
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files import yaml_reader
 from gslb.config.files.credentials import added_credentials, trust_findings
-from gslb.config.files.texts import ConfigTexts
+from gslb.config.files.texts import MAIN_FILE, ConfigTexts
 from gslb.config.files.zone_names import absolute, nameservers
-from gslb.config.schema.config import MAIN_FILE, Config
+from gslb.config.schema.config import Config
 from gslb.control.plans.comparison.comparison import compare_plans
 from gslb.errors import ConfigError, GslbError
 from gslb.health.checks.http import HttpCheck

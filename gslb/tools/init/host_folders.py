@@ -10,9 +10,9 @@ from pathlib import Path
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.deploy_keys import PUBLIC_FILE
 from gslb.config.files.source import KeyChecks
-from gslb.config.files.texts import ConfigTexts
+from gslb.config.files.texts import MAIN_FILE, ConfigTexts
 from gslb.config.load import load
-from gslb.config.schema.config import MAIN_FILE, Config
+from gslb.config.schema.config import Config
 from gslb.config.schema.region import by_family
 from gslb.errors import GslbError, UnknownName
 from gslb.tools.credentials import public_key_of

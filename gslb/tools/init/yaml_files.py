@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Mapping, Sequence
 
-from gslb.config.schema.config import MAIN_FILE
+from gslb.config.files.texts import MAIN_FILE
 from gslb.model import Spillover
 from gslb.model.types import NAME_MAX
 from gslb.tools.init import redis_files

@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from gslb.config.files import yaml_reader
-from gslb.config.files.texts import ConfigTexts
+from gslb.config.files.texts import MAIN_FILE, ConfigTexts
 from gslb.config.files.zone_names import nameservers
 from gslb.config.load import load
-from gslb.config.schema.config import MAIN_FILE, Config
+from gslb.config.schema.config import Config
 from gslb.errors import ConfigError, ConfigProblem, GslbError
 from gslb.tools.migration.files import ExistingFolder
 from gslb.tools.migration.regions import ImportedRegion

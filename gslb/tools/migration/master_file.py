@@ -12,9 +12,9 @@ import dns.rdata
 import dns.rdataclass
 import dns.rdatatype
 
-from gslb.config.files.texts import ConfigTexts
+from gslb.config.files.texts import MAIN_FILE, ConfigTexts
 from gslb.config.load import load
-from gslb.config.schema.config import MAIN_FILE, Config
+from gslb.config.schema.config import Config
 from gslb.edge.dns.wire import ALIAS
 from gslb.edge.dns.zone_image import ZoneImage
 from gslb.errors import ConfigError, ConfigProblem

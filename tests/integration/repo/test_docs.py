@@ -24,7 +24,7 @@ from click.testing import CliRunner
 from ruamel.yaml import YAML
 
 from gslb.cli.main import cli
-from gslb.cli.node import _explain_offline
+from gslb.cli.offline import explain_offline
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.alerts import RulesSection
 from gslb.config.validate.access_notes import access_notes
@@ -197,7 +197,7 @@ def test_the_configuration_in_the_readme_is_a_whole_cluster(tmp_path: Path) -> N
     assert checked.exit_code == 0, checked.output
     for client, region in (("81.2.69.142", "eu-west"), ("8.8.8.8", "us-east")):
         # the command would ask a running demo
-        explained = _explain_offline(tmp_path, "www.example.com", client)
+        explained = explain_offline(tmp_path, "www.example.com", client)
         assert [row.name for row in explained.regions if row.selected] == [region]
 
 

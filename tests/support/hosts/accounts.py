@@ -8,10 +8,11 @@ import os
 import warnings
 from collections.abc import Callable
 
-from gslb.cli import node, overrides, reload, servers
+from gslb.cli import check, explain, nodes_in_files, overrides, reload, servers
 from gslb.cli.main import cli
 
-LOADED = node, overrides, reload, servers  # the other account may not be able to read them
+# The other account may not be able to read them.
+LOADED = check, explain, nodes_in_files, overrides, reload, servers
 
 NOBODY = 65534
 

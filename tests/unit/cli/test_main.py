@@ -13,11 +13,12 @@ import pytest
 from click.testing import CliRunner
 
 from gslb.admin import client
-from gslb.admin.config_responses import AdminUrls, configured_nodes
+from gslb.admin.config_responses import AdminUrls
+from gslb.admin.configured_nodes import configured_nodes
+from gslb.admin.explanation import ExplainError
 from gslb.cli.delegation import configured
 from gslb.cli.main import cli
 from gslb.common.json_documents import to_json
-from gslb.control.status.explain import ExplainError
 from tests.support.config.config_files import FILES, loaded, write
 
 

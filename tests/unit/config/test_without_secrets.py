@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from gslb.cli.node import check
+from gslb.cli.check import check
 from gslb.config.load import load
 from gslb.errors import ConfigError
 from tests.support.clusters.sandbox import ROOT

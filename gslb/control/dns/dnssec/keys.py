@@ -15,8 +15,9 @@ from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, to_json
 from gslb.common.resolver.client import NoReply, system_resolvers
 from gslb.config.files.key_directory import KeyDirectory
+from gslb.config.files.texts import MAIN_FILE
 from gslb.config.files.zone_names import nameservers
-from gslb.config.schema.config import MAIN_FILE, Config
+from gslb.config.schema.config import Config
 from gslb.config.validate.child_zones import ds_error
 from gslb.control.cluster.members import Members
 from gslb.control.dns.dnssec import rings

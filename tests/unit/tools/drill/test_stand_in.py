@@ -5,11 +5,10 @@ import json
 import click
 import pytest
 
-from gslb.cli.cluster import load_settings
 from gslb.cli.drill import _run_local
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.files.yaml_reader import read
-from gslb.config.load import load
+from gslb.config.load import load, load_settings
 from gslb.tools.drill.report import DrillSpec
 from gslb.tools.drill.stand_in import StandIn
 from tests.support.config.config_files import FILES, write
