@@ -6,6 +6,7 @@ and 2 for invalid arguments or configuration, or an error of the host.
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import gc
 import importlib
@@ -243,6 +244,7 @@ def watcher(**options: Any) -> int:
 def main() -> None:
     """Run the command line. This is the entry point of the console script."""
     gc.set_threshold(GC_THRESHOLD, 20, 50)
+    atexit.register(gc.freeze)  # collecting the modules would take a sixth of a short command
     try:
         normalize_process()
         if RUN_AS_NODE.intersection(sys.argv[1:2]):

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Self, get_type_hints
 
 from gslb.admin import client
-from gslb.cli.answers import Responses
+from gslb.admin.access_file import AdminUrl
+from gslb.cli.answers import EXIT_ERROR, EXIT_OK, Responses, request_all
 from gslb.cli.render import (
     console,
     describe_drain,
@@ -68,6 +69,13 @@ class _Sections:
         """Validate all sections. Raises InvalidResponse."""
         types = get_type_hints(cls)
         return cls(**{name: client.parse(types[name], document, node) for name in types})
+
+
+def show_node(urls: Mapping[str, AdminUrl], *, as_json: bool) -> int:
+    """Show the details of the nodes at these URLs, and return the exit code."""
+    statuses = request_all(urls, "/status", NodeStatus, strict=True)
+    statuses.show(print_node_statuses, as_json=as_json)
+    return EXIT_OK if statuses.received else EXIT_ERROR
 
 
 def print_node_statuses(responses: Responses[NodeStatus]) -> None:

@@ -25,7 +25,6 @@ from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.config.files.deploy_keys import PUBLIC_FILE, has_public_keys
 from gslb.config.files.zone_cache import NoZones
-from gslb.config.load import load
 from gslb.control.cluster.nodes.models import NodeStatus
 from gslb.control.cluster.sync.models import StoreStatus
 from gslb.control.rollout.models import ConfigurationState, RolloutOverview, RolloutStatus
@@ -87,6 +86,8 @@ def reload_nodes(directory: Path, *, node: str | None, as_json: bool, **query: s
     """
     # In these cases, the nodes may not use the files, so errors in them don't matter.
     if not (node or has_public_keys(directory) or find_access(directory)):
+        from gslb.config.load import load  # noqa: PLC0415 - it imports the schema
+
         try:
             # Zone files are skipped, since the nodes read them anyway.
             config = load(directory, environment=dict(os.environ), zones=NoZones())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from gslb.admin.explanation import (
     FRONT_DOOR,
@@ -15,9 +15,11 @@ from gslb.admin.explanation import (
 )
 from gslb.cli.answers import Responses
 from gslb.cli.terminal import Output, Table, escape
-from gslb.control.overrides.models import DrainReport
-from gslb.control.rollout.models import ConfigurationState
 from gslb.model import Factor, State
+
+if TYPE_CHECKING:  # every command imports this module, and few need these
+    from gslb.control.overrides.models import DrainReport
+    from gslb.control.rollout.models import ConfigurationState
 
 COLOURS = {
     "up": "green",

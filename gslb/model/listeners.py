@@ -24,6 +24,7 @@ UNIX_PATH_BYTES_MAX = 107  # sun_path, unix(7)
 ADMIN_SOCKET_PREFIX = "gslb-"  # of its file name; commands are sent to no other socket
 ALL_NETWORKS = ("0.0.0.0/0", "::/0")
 CERTIFICATES_MAX = 10_000  # certificates of one listener
+AUTOMATIC_NAMES_MAX = 500  # with automatic certificates; each is in the report of every edge
 NETWORKS_MAX = 1000
 # Those of Mozilla's "intermediate" configuration: only with forward secrecy, and without CBC.
 DEFAULT_CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"

@@ -15,6 +15,7 @@ from gslb.model.keys import Internal, NullIs, doc
 from gslb.model.types import Country
 
 TTL_MAX_S = 2**31 - 1  # RFC 2181 §8
+MEMBERS_MAX = 2048  # the other nodes that a node keeps track of
 REGIONS_MAX = 600  # as many as we have run: see "Many regions" in docs/reference/steering.md
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 # RFC 1918, 6598 and 4193. Python's `is_private` also has the addresses for documentation.

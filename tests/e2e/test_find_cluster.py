@@ -1,4 +1,4 @@
-"""On an installed host, commands use its running nodes: neither outdated files nor our sample."""
+"""Commands use the running nodes of their host: neither outdated files nor our sample."""
 
 import json
 import shutil
@@ -10,6 +10,7 @@ from gslb.cli.main import cli
 from gslb.common.packaged_data import regions_directory
 from gslb.tools.demo.clients import get
 from tests.support.clusters.sandbox import running, until
+from tests.support.measuring.imports import slow_imports
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -34,3 +35,11 @@ def test_commands_in_the_source_folder_reach_the_installed_node(small, tmp_path,
         assert list(json.loads(gslb("servers --json").stdout)) == ["us-east"]
         restart = gslb("restart")
         assert (restart.exit_code, restart.stderr.splitlines()[0]) == (0, "us-east: restarting")
+
+
+def test_commands_do_not_load_the_files_that_a_node_has_loaded(small):
+    with running(small.cluster(), "us-east"):
+        admin = small.admin_url("us-east")
+        until(lambda: get(f"{admin}/v1/admin-urls").status == 200, 30, "the node runs")
+        for line in ("status", "explain www.example.com --client 81.2.69.142"):
+            assert slow_imports("-m", "gslb", *line.split(), "--config", str(small.config)) == set()

@@ -24,8 +24,6 @@ from gslb.model import Listener, Plan
 from gslb.model.types import HOST_NAME_MAX
 from gslb.model.units import is_address
 
-# Each name has an entry in the report of every edge.
-NAMES_MAX = 500
 CHALLENGE_LABEL = "_acme-challenge"
 _ALIAS_DIGITS = 12
 

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from urllib.parse import urlsplit
 
 from gslb.config.compile.certificate_names import (
-    NAMES_MAX,
     AutomaticName,
     automatic_names,
     automatic_regions,
@@ -22,6 +21,7 @@ from gslb.edge.dns.wire import CAA, CLASS_IN, CNAME
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zones import Zones
 from gslb.model import Plan
+from gslb.model.listeners import AUTOMATIC_NAMES_MAX
 from gslb.model.types import HOST_NAME_MAX
 
 # The names of some CAs in CAA records, by the domain of their directories.
@@ -70,8 +70,10 @@ def check_acme(document: Document, config: Config) -> None:
     if regions or len(config.edges) > 1:
         _check_store(document, config)
     count = _count_names(config, regions)
-    if count > NAMES_MAX:
-        message = f"{count} names need automatic certificates, but the limit is {NAMES_MAX}"
+    if count > AUTOMATIC_NAMES_MAX:
+        message = (
+            f"{count} names need automatic certificates, but the limit is {AUTOMATIC_NAMES_MAX}"
+        )
         document.add_at(("services",), message, "use wildcards, or certificate files")
 
 

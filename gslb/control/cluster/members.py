@@ -14,12 +14,12 @@ from gslb.common.report_fields import NAME_MAX, Displayed, ReportField, declare_
 from gslb.common.signals import Signal
 from gslb.common.tasks import Contained
 from gslb.model.identifiers import is_region_node, region_of_node
+from gslb.model.regions import MEMBERS_MAX
 
 ALIVE_S = 10.0  # a member without a new heartbeat for this time is silent
 FORGET_S = 3600.0  # then it counts as removed
 DISCOVERY_S = 5.0  # a node that has connected to Redis hears all others within this time
 DISCOVERY_MAX_S = 30.0  # after a start; a Redis that keeps losing its data must not prolong it
-MEMBERS_MAX = 2048
 
 T = TypeVar("T")
 

@@ -20,6 +20,7 @@ from gslb.cli.delegation import configured
 from gslb.cli.main import cli
 from gslb.common.json_documents import to_json
 from tests.support.config.config_files import FILES, loaded, write
+from tests.support.measuring.imports import slow_imports
 
 
 @pytest.fixture
@@ -59,6 +60,15 @@ def test_help_imports_no_slow_library():
     imported = {line.split()[-1] for line in report.splitlines()}
     assert "gslb.cli.main" in imported
     assert imported & {"pydantic", "rich", "asyncio"} == set()
+
+
+def test_commands_that_only_ask_nodes_import_no_slow_module():
+    modules = (
+        "alerts certificates claims cluster_status config explain history node_status overrides "
+        "pause reload servers status"
+    )
+    imports = ", ".join(f"gslb.cli.{name}" for name in modules.split())
+    assert slow_imports("-c", f"import {imports}") == set()
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,6 @@ from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, to_json
 from gslb.common.text import some_names
 from gslb.config.compile.certificate_names import (
-    NAMES_MAX,
     AutomaticName,
     automatic_names,
     certificate_name,
@@ -51,6 +50,7 @@ from gslb.control.plans.component import Plans
 from gslb.errors import TlsError
 from gslb.http.tls.material import CertifiedKey
 from gslb.model import KeyPair, Plan, RegionStatus, State, service_key
+from gslb.model.listeners import AUTOMATIC_NAMES_MAX
 from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -60,7 +60,7 @@ if TYPE_CHECKING:
 
 TICK_S = 0.5
 # Certificates of names that were removed are kept until they expire, for a rollback.
-REMOVED_MAX = NAMES_MAX
+REMOVED_MAX = AUTOMATIC_NAMES_MAX
 # After its first certificates, a node or a service drains at most this long while its checks fail.
 RECOVERY_MAX_S = 30.0
 TRUST_RECHECK_S = 60.0

@@ -13,12 +13,12 @@ from annotated_types import MaxLen, MinLen
 from pydantic import Strict, StrictBool
 
 from gslb.common.report_fields import Count, Entries, Name, ReportField, Row, declare_field
-from gslb.config.compile.certificate_names import NAMES_MAX
-from gslb.control.cluster.members import MEMBERS_MAX
 from gslb.errors import GslbError
 from gslb.health.overrides import TEXT_MAX
 from gslb.http.tls.material import CertificateInfo
 from gslb.model.keys import StrictModel, doc
+from gslb.model.listeners import AUTOMATIC_NAMES_MAX
+from gslb.model.regions import MEMBERS_MAX
 from gslb.model.types import HOST_NAME_MAX
 
 CHAIN_MAX_CHARACTERS = 10_000  # in PEM; a usual chain has 4,000
@@ -27,7 +27,7 @@ Digest = Annotated[str, Strict(), MaxLen(16)]
 Encoded = Annotated[str, Strict(), MaxLen(512)]
 
 
-@lru_cache(4 * NAMES_MAX)
+@lru_cache(4 * AUTOMATIC_NAMES_MAX)
 def digest_of(text: str) -> str:
     """Return the eight characters that stand for a name or for settings in reports."""
     return base64.b64encode(blake2b(text.encode(), digest_size=6).digest()).decode()
@@ -145,8 +145,8 @@ class Inventory:
     """
 
     public_key: Encoded
-    versions: Annotated[Mapping[Digest, Count], Entries(NAMES_MAX)]
-    leaked: Annotated[tuple[tuple[Digest, Count], ...], Entries(NAMES_MAX)] = ()
+    versions: Annotated[Mapping[Digest, Count], Entries(AUTOMATIC_NAMES_MAX)]
+    leaked: Annotated[tuple[tuple[Digest, Count], ...], Entries(AUTOMATIC_NAMES_MAX)] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,7 +186,7 @@ class IssuerReport:
     """
 
     settings: Digest
-    attempts: Annotated[Mapping[Digest, Row[OrderAttempt]], Entries(NAMES_MAX)]
+    attempts: Annotated[Mapping[Digest, Row[OrderAttempt]], Entries(AUTOMATIC_NAMES_MAX)]
     is_busy: StrictBool
     is_stuck: StrictBool
 
@@ -197,7 +197,7 @@ INVENTORY: ReportField[Inventory | None] = declare_field(
 # Region nodes return certificates to an edge that has lost its disk.
 DELIVERIES: ReportField[tuple[KeyDelivery, ...]] = declare_field(
     "certificate_deliveries",
-    Annotated[tuple[KeyDelivery, ...], Entries(NAMES_MAX)],
+    Annotated[tuple[KeyDelivery, ...], Entries(AUTOMATIC_NAMES_MAX)],
     default=(),
     from_any_region=True,
     readers="on_demand",

@@ -2,11 +2,12 @@
 
 import pytest
 
-from gslb.config.compile.certificate_names import NAMES_MAX, automatic_names
+from gslb.config.compile.certificate_names import automatic_names
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
 from gslb.config.validate.acme import planned_certificates
 from gslb.config.validate.notes import notes
+from gslb.model.listeners import AUTOMATIC_NAMES_MAX
 from tests.support.config.config_file import ConfigFile
 from tests.support.config.config_files import CLUSTER, changed, loaded, problems
 
@@ -36,12 +37,12 @@ def test_consent_redis_and_the_cluster_key_are_required(tmp_path):
     assert all(word in text for word in ("agree_to_terms", "needs a Redis", "secrets.cluster"))
 
 
-@pytest.mark.parametrize("count", [NAMES_MAX, NAMES_MAX + 1])
+@pytest.mark.parametrize("count", [AUTOMATIC_NAMES_MAX, AUTOMATIC_NAMES_MAX + 1])
 def test_the_number_of_names_is_limited(tmp_path, count):
     services = "".join(f"  s{n}.example.com: {{regions: [east]}}\n" for n in range(count - 3))
     cluster = READY.replace("services:\n", f"services:\n{services}")
     found = problems(tmp_path, {"gslb.yaml": cluster, "east.yaml": EAST}, KEY=KEY)
-    assert len(found) == count - NAMES_MAX
+    assert len(found) == count - AUTOMATIC_NAMES_MAX
 
 
 @pytest.mark.parametrize(
@@ -84,7 +85,7 @@ def test_a_wildcard_covers_one_label_in_its_own_regions(tmp_path, regions, is_co
 
 
 def test_mirrors_and_a_placeholder_need_no_certificates(tmp_path):
-    mirrors = [f"m{number}" for number in range(NAMES_MAX)]
+    mirrors = [f"m{number}" for number in range(AUTOMATIC_NAMES_MAX)]
     for name in mirrors:
         location = {"latitude": 50, "longitude": 8}
         mirror = {"region": name, "location": location, "url": f"https://{name}.example.net"}

@@ -2,15 +2,8 @@
 
 import pytest
 
-from gslb.control.cluster.members import (
-    ALIVE_S,
-    DISCOVERY_S,
-    FORGET_S,
-    MEMBERS_MAX,
-    STOPPED_BY,
-    Members,
-    ranked,
-)
+from gslb.control.cluster.members import ALIVE_S, DISCOVERY_S, FORGET_S, STOPPED_BY, Members, ranked
+from gslb.model.regions import MEMBERS_MAX
 from tests.support.control.members import hear
 
 
