@@ -67,8 +67,7 @@ def check(
         if node is not None and node not in config.regions and config.edges:
             edge_settings(config, node)  # raises UnknownName
         plan = compile_plan(config)
-        for region in config.balancers:
-            compile_plan(config, region=region)
+        all_notes = [*notes(config), *alert_notes(config)]  # this compiles each balancer
         if not without_secrets:
             open_databases(config)
     except GslbError as error:
@@ -86,7 +85,7 @@ def check(
         region_names=sorted(plan.services.keys() - config.services.keys()),
         regions=sorted(plan.regions),
         automatic_certificates=planned_certificates(config, plan),
-        notes=[*notes(config), *alert_notes(config)],
+        notes=all_notes,
         unchecked=["secrets", "certificates", "GeoIP databases"] if without_secrets else [],
     )
     show(summary, print_check_summary, as_json=as_json)

@@ -133,16 +133,16 @@ def _services_by_pool(
 ) -> Mapping[str, frozenset[str]]:
     if plan.balancer is None:
         return {}
-    by_pool = dict.fromkeys(plan.balancer.pools, frozenset[str]())
+    by_pool = {pool: set[str]() for pool in plan.balancer.pools}
     has_http = any(route.pools for route in plan.balancer.routes)
     for pool in plan.balancer.tcp_pools:
         # Without HTTP pools, a service that names no pool may use any.
         choices = {pool} if has_http else {pool, None}
-        by_pool[pool] = frozenset(name for name in local if plan.services[name].tcp_pool in choices)
+        by_pool[pool] = {name for name in local if plan.services[name].tcp_pool in choices}
     for route, services in zip(plan.balancer.routes, by_route, strict=True):
         for pool in route.pools:
-            by_pool[pool] = by_pool.get(pool, frozenset()) | services
-    return by_pool
+            by_pool.setdefault(pool, set()).update(services)
+    return {pool: frozenset(services) for pool, services in by_pool.items()}
 
 
 def _hosts(route: Route) -> list[str]:

@@ -8,7 +8,7 @@ from typing import Any
 
 from gslb.config.compile.region_failover import compile_region_failover
 from gslb.config.compile.region_names import authorities
-from gslb.config.files.zone_names import inside
+from gslb.config.files.zone_names import domains_of, hosts_matching
 from gslb.config.schema.config import Config
 from gslb.config.schema.match import Regex
 from gslb.config.schema.pool import PoolSection
@@ -43,10 +43,7 @@ def compile_balancer(
         services: All services, by name.
         region_ca: The CA file for verifying other regions, or "" for the system's CAs.
     """
-    routes = tuple(
-        route for section in balancer.routes for route in compile_routes(section, region, services)
-    )
-    routes = routes or _default_routes(balancer)
+    routes = compile_routes(balancer.routes, region, services) or _default_routes(balancer)
     schemes = _client_schemes(balancer, region, routes)
     pools = {
         name: replace(_compile_pool(name, pool), client_scheme=schemes.get(name))
@@ -104,20 +101,33 @@ def _default_routes(balancer: BalancerSection) -> tuple[Route, ...]:
 
 
 def compile_routes(
-    route: RouteSection, region: Region, services: Mapping[str, Service]
-) -> list[Route]:
-    """Compile a route into one `Route` for each of its paths.
+    sections: Sequence[RouteSection], region: Region, services: Mapping[str, Service]
+) -> tuple[Route, ...]:
+    """Compile routes into one `Route` for each of their paths.
 
     If a host is a service, the route also matches the service's aliases and the hosts to which the
     front door redirects its clients.
     """
-    match = route.match
-    hosts: list[str] = []
-    for host in match.hosts:
-        hosts.append(host)
-        for service in _matching_services(host, services):
+    # For each written host, the services whose names it matches.
+    matched: dict[str, list[Service]] = {host: [] for one in sections for host in one.match.hosts}
+    for name, service in services.items() if matched else ():
+        for host in (hosts_matching(name) - {"*"}) & matched.keys():
             if region in service.regions:
+                matched[host].append(service)
+
+    routes = []
+    for section in sections:
+        hosts = []
+        for host in section.match.hosts:
+            hosts.append(host)
+            for service in matched[host]:
                 hosts += [*authorities(service, region, services), *service.aliases]
+        routes += _compile_route(section, hosts)
+    return tuple(routes)
+
+
+def _compile_route(route: RouteSection, hosts: Sequence[str]) -> list[Route]:
+    match = route.match
     for_any_path = Route(
         pool=route.pool or "",
         hosts=tuple(dict.fromkeys(hosts)),
@@ -145,13 +155,6 @@ def compile_routes(
         else replace(for_any_path, path=path)
         for path in match.paths
     ] or [for_any_path]
-
-
-def _matching_services(host: str, services: Mapping[str, Service]) -> list[Service]:
-    """Return the services whose name matches a host, which may be a wildcard."""
-    if host.startswith("*."):
-        return [service for name, service in services.items() if name.endswith(host[1:])]
-    return [services[host]] if host in services else []
 
 
 def _compile_action(route: RouteSection) -> Split | Redirect | Respond | None:
@@ -212,17 +215,20 @@ def session_cookies(config: Config) -> dict[str, tuple[SessionCookie, ...]]:
 
     These are the cookies of the service's regions whose domain includes one of its names.
     """
+    # By region and domain. The numbers keep the order of the pools.
+    by_domain: dict[tuple[str, str], dict[int, SessionCookie]] = {}
+    for region, balancer in config.balancers.items():
+        for position, (name, pool) in enumerate(balancer.pools.items()):
+            sticky = _compile_sticky(name, pool)
+            if sticky is not None and sticky.sets_cookie and sticky.domain:
+                cookie = SessionCookie(sticky.name, name, sticky.failback_s, sticky.ttl_s)
+                by_domain.setdefault((region, sticky.domain), {})[position] = cookie
+
     cookies: dict[str, dict[SessionCookie, None]] = {}
-    for service, section in config.services.items():
-        balancers = [
-            config.balancers[region] for region in section.regions if region in config.balancers
-        ]
-        for balancer in balancers:
-            for name, pool in balancer.pools.items():
-                sticky = _compile_sticky(name, pool)
-                if sticky is None or not sticky.sets_cookie or not sticky.domain:
-                    continue
-                if any(inside(host, sticky.domain) for host in (service, *section.aliases)):
-                    cookie = SessionCookie(sticky.name, name, sticky.failback_s, sticky.ttl_s)
-                    cookies.setdefault(service, {})[cookie] = None
+    for service, section in config.services.items() if by_domain else ():
+        domains = {one for host in (service, *section.aliases) for one in domains_of(host)}
+        for region in section.regions:
+            found = (item for one in domains for item in by_domain.get((region, one), {}).items())
+            for _, cookie in sorted(found):
+                cookies.setdefault(service, {})[cookie] = None
     return {service: tuple(unique) for service, unique in cookies.items()}

@@ -98,13 +98,13 @@ def _buffering_by_route(
         return ((Route(), of_pools.pop()),)  # as in most regions; it saves compiling their routes
 
     rows = []
-    for section in balancer.routes:
-        for route in compile_routes(section, region, services) if section.pool_names else ():
-            buffering = balancer.buffering(route.buffer, route.pools[0])
-            # An edge doesn't know the region's listener. In doubt, it leaves the buffering to that.
-            if buffering.streams_uploads or not route.listener:
-                conditions = tuple(one for one in route.conditions if one.source != "listener")
-                rows.append((replace(route, conditions=conditions), buffering))
+    with_pools = [section for section in balancer.routes if section.pool_names]
+    for route in compile_routes(with_pools, region, services):
+        buffering = balancer.buffering(route.buffer, route.pools[0])
+        # An edge doesn't know the region's listener. In doubt, it leaves the buffering to that.
+        if buffering.streams_uploads or not route.listener:
+            conditions = tuple(one for one in route.conditions if one.source != "listener")
+            rows.append((replace(route, conditions=conditions), buffering))
     return tuple(rows)
 
 

@@ -24,14 +24,14 @@ from gslb.model import (
     host_of,
 )
 from gslb.model.units import port_of
-from gslb.steering.restrictions import fenced_groups, follows_leader, with_fences_of
+from gslb.steering.restrictions import fenced_groups, fences, follows_leader, with_fences_of
 from gslb.steering.spillover import has_spillover_limits
 
 # Names that no configured pool can have.
 POOL = "@failover"
 SESSIONS = "@sessions"
 FENCED = "@failover-to"
-# For a service and a host that fails over with it, all services that share the host, by name.
+# For a service and a host that fails over with it, the services whose fences apply, by name.
 _Users = dict[tuple[str, str], dict[str, Service]]
 _UNSERVED = frozenset({MISDIRECTED})
 # One lost SYN to the other side of the Earth doesn't make a region slow.
@@ -159,11 +159,16 @@ def _services_of_hosts(
             of_route[index] = first
             users.setdefault((first, ""), {}).update(services)
 
+    at_host: dict[str, dict[str, Service]] = {}
+    for name, service in local.items():
+        for host in hosts[name]:
+            at_host.setdefault(host, {})[name] = service
     for host, default in service_of_host.items():
-        services = {name: service for name, service in local.items() if host in hosts[name]}
         by_its_routes = {of_route.get(index, "") for index in by_host.reachable(host_of(host))}
-        for name in sorted({default, *by_its_routes} & services.keys()):
-            users[name, host] = services
+        # There may be a row for each service of the host, so keep only one with each kind of fence.
+        distinct = {repr(fences(one.chain)): one for one in at_host[host].values()}
+        for name in sorted({default, *by_its_routes} & at_host[host].keys()):
+            users[name, host] = {one.name: one for one in distinct.values()}
     return of_route, users
 
 

@@ -46,13 +46,15 @@ def report(document: Document, model: type[BaseModel], errors: Iterable[ErrorDet
     errors = list(errors)
     locations = [error["loc"] for error in errors]
     for error in errors:
+        if len(document.problems) > PROBLEMS_MAX:
+            break
         location = error["loc"]
         if error["type"] == "too_short" and any(
             len(other) > len(location) and other[: len(location)] == location for other in locations
         ):
             continue
         path = _path_in_file(document, location)
-        if len(document.problems) > PROBLEMS_MAX or _is_duplicate(document, error, path):
+        if _is_duplicate(document, error, path):
             continue
         line = document.line(*path)
         if error["type"] == "missing":

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, NamedTuple
@@ -46,6 +46,9 @@ INTEGER_DIGITS_MAX = 19
 # At most this many problems are reported for one file.
 PROBLEMS_MAX = 100
 MESSAGE_MAX = 1000  # characters
+
+# A function is called only if the problem is reported, since a suggestion compares all known names.
+Remedy = str | Callable[[], str]
 
 _INTEGER = re.compile(r"[-+]?[0-9]+|0o[0-7]+|0x[0-9a-fA-F]+").fullmatch
 _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?").fullmatch
@@ -93,15 +96,27 @@ class Document:
     tolerated: list[ConfigProblem] = field(default_factory=list)
     empty_keys: set[tuple[int, str]] = field(default_factory=set)
     is_oversized: bool = False
+    _spellings: dict[str, dict[str, str]] = field(default_factory=dict, init=False)
+
+    def spelling(self, section: str, name: str) -> str:
+        """Return the key of a host name in a section, which may have capitals or a trailing dot."""
+        keys = self.tree.get(section, {})
+        if name in keys:
+            return name
+        if section not in self._spellings:
+            self._spellings[section] = {
+                key.lower().removesuffix("."): key for key in reversed(keys)
+            }
+        return self._spellings[section].get(name, name)
 
     def add(
-        self, line: int, message: str, remedy: str = "", path: tuple[str | int, ...] = ()
+        self, line: int, message: str, remedy: Remedy = "", path: tuple[str | int, ...] = ()
     ) -> None:
         """Add a problem at a line. Beyond PROBLEMS_MAX, one last problem says there are more."""
         self._append(self.problems, line, message, remedy, path)
 
     def add_at(
-        self, path: tuple[str | int, ...], message: str, remedy: str = "", line: int = 0
+        self, path: tuple[str | int, ...], message: str, remedy: Remedy = "", line: int = 0
     ) -> None:
         """Add a problem at ``path``, unless an invalid value below or above may have caused it."""
         if not self._touches_invalid(path):
@@ -123,10 +138,11 @@ class Document:
         problems: list[ConfigProblem],
         line: int,
         message: str,
-        remedy: str,
+        remedy: Remedy,
         path: tuple[str | int, ...],
     ) -> None:
         if len(problems) < PROBLEMS_MAX:
+            remedy = remedy() if callable(remedy) else remedy
             # Many messages quote the invalid value, and they end up in logs and alerts.
             message, remedy = _without_credentials(message), _without_credentials(remedy)
             if len(message) > MESSAGE_MAX:

@@ -25,6 +25,17 @@ def inside(name: str, origin: str) -> bool:
     return name == origin or name.endswith(f".{origin}")
 
 
+def domains_of(name: str) -> list[str]:
+    """Return a name, and then all others that it is `inside` of."""
+    labels = name.split(".")
+    return [".".join(labels[start:]) for start in range(len(labels))]
+
+
+def hosts_matching(name: str) -> set[str]:
+    """Return the hosts of routes that match a name: any, itself, and the wildcards above it."""
+    return {"*", name, *(f"*.{domain}" for domain in domains_of(name)[1:])}
+
+
 def could_be_absolute(name: str) -> bool:
     """Return whether a relative name would also be a name on the Internet, with a last dot."""
     return _TOP_LEVEL.search(name) is not None

@@ -24,21 +24,37 @@ from gslb.model import HealthCheck
 from gslb.model.keys import ERROR, fields_of, refusal
 
 KNOWN_SHOWN_MAX = 20
+SIMILARITY_MIN = 0.6  # difflib's default
 
 KeyPath = tuple[str | int, ...]  # the keys and indexes that lead to a value in a file
 C = TypeVar("C", HealthCheck, CheckRule)
 
 
-def suggest(word: str, choices: Iterable[str]) -> str:
+def suggest(word: str, choices: Iterable[str], prefix: str = "") -> str:
     """Return a remedy for an unknown name, like ``did you mean 'nearest'? known: …``."""
     names = sorted(choices)
     if not names:
-        return "there are none"
-    close = [name for name in names if name.lower() == word.lower()]
-    close = close or difflib.get_close_matches(word, names, 1)
-    hint = f"did you mean {close[0]!r}? " if close else ""
+        return f"{prefix}there are none"
+    close = next((name for name in names if name.lower() == word.lower()), None)
+    close = close or _most_similar(word, reversed(names))
+    hint = f"did you mean {close!r}? " if close else ""
     more = ", …" if len(names) > KNOWN_SHOWN_MAX else ""
-    return f"{hint}known: {', '.join(names[:KNOWN_SHOWN_MAX])}{more}"
+    return f"{prefix}{hint}known: {', '.join(names[:KNOWN_SHOWN_MAX])}{more}"
+
+
+def _most_similar(word: str, names: Iterable[str]) -> str:
+    """Return what `difflib.get_close_matches` would put first, or "".
+
+    That computes the slow `ratio` of each similar name, and all host names of a zone are similar.
+    Here, the best ratio so far rules out most of them by the upper bound.
+    """
+    matcher = difflib.SequenceMatcher(b=word)
+    best = SIMILARITY_MIN, ""
+    for name in names:
+        matcher.set_seq1(name)
+        if (matcher.quick_ratio(), name) > best:
+            best = max(best, (matcher.ratio(), name))
+    return best[1]
 
 
 # Errors in nested values

@@ -71,10 +71,8 @@ class RouteTable:
     def __init__(
         self, balancer: BalancerSection, region: Region, services: Mapping[str, Service]
     ) -> None:
-        routes = [
-            one for section in balancer.routes for one in compile_routes(section, region, services)
-        ]
-        self._routes = routes or [Route(pool) for pool in balancer.pools]
+        routes = compile_routes(balancer.routes, region, services)
+        self._routes = routes or tuple(Route(pool) for pool in balancer.pools)
         self.access = access_rule(balancer.allow, balancer.deny)
         self.hosts = sorted({"", *(host for route in routes for host in route.hosts)})
         unconditional = [replace(route, methods=(), conditions=()) for route in self._routes]

@@ -9,6 +9,7 @@ from __future__ import annotations
 import ipaddress
 import itertools
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -151,7 +152,9 @@ def _check_known(
 ) -> None:
     for index, name in enumerate(names):
         if name not in defined:
-            document.add_at((*path, index), f"there is no {kind} {name!r}", suggest(name, defined))
+            document.add_at(
+                (*path, index), f"there is no {kind} {name!r}", partial(suggest, name, defined)
+            )
 
 
 def _overlap(listen: str, other: str) -> bool:

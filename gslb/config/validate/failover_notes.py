@@ -5,15 +5,15 @@ gslb can't know whether they suit the application, so writing any choice ends th
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from gslb.balancer.own_address import is_loopback
 from gslb.common.text import some_names
 from gslb.config.schema.config import Config
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.region import BalancerSection
-from gslb.config.validate.hosts import routes_serving
 from gslb.config.validate.reachability import checked_listener
+from gslb.config.validate.route_hosts import RouteIndex, route_indexes
 from gslb.config.validate.urls import takes_all
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.regions.probe_options import ACCEPTED_TIMEOUT_S
@@ -56,13 +56,15 @@ def _note_default_failback(config: Config) -> Iterator[str]:
 def _note_unlimited_servers(config: Config, plan: Plan) -> Iterator[str]:
     """Note services without spillover, whose servers are marked down when they are overloaded."""
     balancers = config.balancers
+    indexes = route_indexes(config)
     affected: dict[str, list[str]] = {}
     for name, service in config.services.items():
         if plan.services[name].spillover is not Spillover.OFF or len(service.regions) < 2:
             continue
         # A service's own addresses may lead past the balancer, as those of a database do.
         proxied = (balancers.keys() & service.regions) - service.addresses.keys()
-        if regions := [region for region in proxied if _lacks_limit(balancers[region], name)]:
+        pools = {region: _pools_of(balancers[region], indexes[region], name) for region in proxied}
+        if regions := [region for region in proxied if _lack_limit(pools[region])]:
             affected.setdefault(some_names(regions), []).append(name)
     for where, names in affected.items():
         yield (
@@ -72,16 +74,16 @@ def _note_unlimited_servers(config: Config, plan: Plan) -> Iterator[str]:
         )
 
 
-def _lacks_limit(balancer: BalancerSection, service: str) -> bool:
-    """Return whether a service has HTTP servers in the file, and none with `max_connections`."""
-    servers = [server for pool in _pools_of(balancer, service) for server in pool.servers]
+def _lack_limit(pools: Sequence[PoolSection]) -> bool:
+    """Return whether pools have servers in the file, and none with `max_connections`."""
+    servers = [server for pool in pools for server in pool.servers]
     return bool(servers) and not any("max_connections" in one.model_fields_set for one in servers)
 
 
-def _pools_of(balancer: BalancerSection, service: str) -> list[PoolSection]:
+def _pools_of(balancer: BalancerSection, index: RouteIndex, service: str) -> list[PoolSection]:
     """Return the HTTP pools of a service."""
     pools = set() if balancer.routes else balancer.pools.keys() - balancer.tcp_pools
-    for route in routes_serving(balancer, service):
+    for route in index.serving(service):
         pools.update(route.pool_names)
         if takes_all(route):
             break
@@ -91,6 +93,7 @@ def _pools_of(balancer: BalancerSection, service: str) -> list[PoolSection]:
 def _note_service_checks(config: Config, plan: Plan) -> Iterator[str]:
     """Note services that can't fail over without a check, or whose check cuts a restart short."""
     balancers = config.balancers
+    indexes = route_indexes(config)
     unchecked = set()
     hasty = set()
     for name, service in config.services.items():
@@ -99,11 +102,11 @@ def _note_service_checks(config: Config, plan: Plan) -> Iterator[str]:
         for region in balancers.keys() & service.regions:
             if service.check is not None:
                 timeout_s = service.check.timeout_s or config.probe.timeout_s or ACCEPTED_TIMEOUT_S
-                pools = _pools_of(balancers[region], name)
+                pools = _pools_of(balancers[region], indexes[region], name)
                 if any((pool.restart_timeout_s or 0) > timeout_s for pool in pools):
                     hasty.add(name)
             elif plan.services[name].has_manual_failback_in(region):
-                pools = _pools_of(balancers[region], name)
+                pools = _pools_of(balancers[region], indexes[region], name)
                 if pools and all(pool.health is None or pool.role for pool in pools):
                     unchecked.add(name)
     if unchecked:

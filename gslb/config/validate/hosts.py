@@ -7,14 +7,15 @@ check`` and ``gslb plan`` report this.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from urllib.parse import urlsplit
 
 from gslb.config.files.source import Source
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.plugins import suggest
-from gslb.config.schema.region import BalancerSection, RegionFile
-from gslb.config.schema.routes import RouteSection
-from gslb.config.validate.urls import has_front_door, route_serves
+from gslb.config.schema.region import RegionFile
+from gslb.config.validate.route_hosts import serves
+from gslb.config.validate.urls import has_front_door
 
 
 def check_hosts(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]) -> None:
@@ -39,21 +40,7 @@ def check_hosts(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]
             if source.region in service.regions and not any(serves(hosts, host) for host in names):
                 message = f"no route serves {name}: its clients would get 404 in this region"
                 host = f'"{name}"' if name[0] == "*" else name
-                remedy = f"write a route with match: {{host: {host}}}; {suggest(name, hosts)}"
+                remedy = partial(
+                    suggest, name, hosts, f"write a route with match: {{host: {host}}}; "
+                )
                 source.document.add_at(("balancer", "routes"), message, remedy)
-
-
-def serves(hosts: set[str], name: str | None) -> bool:
-    """Return whether any of these hosts of routes, which may be wildcards, matches a name."""
-    return not hosts.isdisjoint(hosts_matching(name or ""))
-
-
-def hosts_matching(name: str) -> set[str]:
-    """Return the hosts of routes that match a name: any, itself, and the wildcards above it."""
-    labels = name.split(".")
-    return {"*", name, *("*." + ".".join(labels[start:]) for start in range(1, len(labels)))}
-
-
-def routes_serving(balancer: BalancerSection, service: str) -> list[RouteSection]:
-    """Return the routes whose hosts match the name of a service."""
-    return [route for route in balancer.routes if route_serves(route, service)]

@@ -16,7 +16,7 @@ from gslb.config.compile.forwarding import compile_service_names
 from gslb.config.compile.plan import all_edges
 from gslb.config.schema.config import Config
 from gslb.config.validate.route_certificates import route_certificate_notes
-from gslb.config.validate.urls import route_serves
+from gslb.config.validate.route_hosts import route_serves
 from gslb.http.request import host_name
 from gslb.model import Balancer, Plan, closest, host_of
 

@@ -19,8 +19,9 @@ from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import BalancerSection, RegionFile
+from gslb.config.schema.routes import RouteSection
 from gslb.config.schema.services import ServiceSection
-from gslb.config.validate.hosts import routes_serving
+from gslb.config.validate.route_hosts import RouteIndex
 from gslb.config.validate.urls import has_front_door
 from gslb.config.validate.zones import path_of
 from gslb.errors import TlsError
@@ -59,9 +60,10 @@ def check_reachability(
                 ("url",), f"edges would see this region down: {conflict.message}", conflict.remedy
             )
 
+        index = RouteIndex(region.balancer.routes)
         for name, service in cluster.services.items():
             if region.region in service.regions:
-                _check_service(main.document, cluster, name, region, has_keys=has_keys)
+                _check_service(main.document, cluster, name, region, index, has_keys=has_keys)
 
 
 # URLs and listeners
@@ -214,7 +216,13 @@ def _certificate_conflict(
 
 
 def _check_service(
-    document: Document, cluster: ClusterFile, name: str, region: RegionFile, *, has_keys: bool
+    document: Document,
+    cluster: ClusterFile,
+    name: str,
+    region: RegionFile,
+    index: RouteIndex,
+    *,
+    has_keys: bool,
 ) -> None:
     """Report conflicts of a service's own URL in a region, and of its check there."""
     service = cluster.services[name]
@@ -233,7 +241,7 @@ def _check_service(
 
     if service.check is not None and (
         conflict := _check_conflict(cluster, name, region, has_keys=has_keys)
-        or _route_conflict(service.check, name, region)
+        or _route_conflict(service.check, index.serving(name), region)
     ):
         document.add_at(
             (*path, "check"),
@@ -324,9 +332,10 @@ def _check_conflict(
     return _with_listener(listener, url, conflict)
 
 
-def _route_conflict(rule: CheckRule, service: str, region: RegionFile) -> Conflict | None:
-    """Return why the routes of a region refuse the check of a service."""
-    assert region.balancer is not None
+def _route_conflict(
+    rule: CheckRule, routes: Sequence[RouteSection], region: RegionFile
+) -> Conflict | None:
+    """Return why the routes of a service in a region refuse its check."""
     if rule.invert or rule.check.name not in {"http", "grpc"}:
         return None
 
@@ -334,7 +343,6 @@ def _route_conflict(rule: CheckRule, service: str, region: RegionFile) -> Confli
     if rule.url and _listener_at(region, rule.url) is None:
         return None
 
-    routes = routes_serving(region.balancer, service)
     if routes and all(route.requires_certificate for route in routes):
         return Conflict(
             "all routes of this service require a client certificate, and nodes have none",

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from urllib.parse import urlsplit
 
 from gslb.balancer.own_address import is_loopback
 from gslb.config.compile.forwarding import all_timeouts
-from gslb.config.files.zone_names import inside
+from gslb.config.files.zone_names import domains_of
 from gslb.config.schema.config import Config
-from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.region import BalancerSection
-from gslb.config.validate.hosts import routes_serving, serves
+from gslb.config.validate.route_hosts import RouteIndex, serves
 from gslb.config.validate.routes import pools_named
 from gslb.config.validate.urls import takes_all
 from gslb.health.regions.probe_options import RESPONSE_TIMEOUT_S
@@ -192,12 +191,13 @@ def _note_paths(config: Config, region: str) -> Iterator[str]:
                 )
         if takes_all(route):
             taken.update(route.match.host_patterns)
+    index = RouteIndex(config.balancers[region].routes)
     for name, service in config.services.items():
-        routes = routes_serving(config.balancers[region], name)
+        routes = index.serving(name) if region in service.regions else ()
         paths = {path for route in routes for path in route.match.path_patterns}
         exact = {path for path in paths if isinstance(path, str) and "*" not in path}
         directories = sorted(path for path in exact if path.endswith("/"))
-        if region in service.regions and directories and paths == exact:
+        if directories and paths == exact:
             only = ", ".join(sorted(exact))
             yield (
                 f"{name}: routes serve only {only}, and other paths get 404. Write "
@@ -243,6 +243,7 @@ def _note_other_listeners(balancer: BalancerSection) -> Iterator[str]:
 
 def _note_sessions(config: Config) -> Iterator[str]:
     """Note sticky sessions that browsers reject, or that end when a client changes regions."""
+    domains = {domain for name in config.services for domain in domains_of(name)}
     for name, balancer in config.balancers.items():
         plain = not balancer.trusted_proxies and all(
             listener.tls is None for listener in balancer.listen
@@ -254,25 +255,29 @@ def _note_sessions(config: Config) -> Iterator[str]:
                 continue
             if plain and sticky.same_site == "None":
                 yield f"{refused}: `same_site: None` needs HTTPS"
-            if sticky.domain and not any(inside(host, sticky.domain) for host in config.services):
+            if sticky.domain and sticky.domain not in domains:
                 yield f"{refused}: no service is in its domain, {sticky.domain}"
             if sticky.ttl_s < SESSION_MIN_S:
                 yield (
                     f"{name}: after a pause of {sticky.ttl_s:g} s, clients lose their session "
                     f"with the pool {pool}"
                 )
+    sticky_in = {
+        region: _sticky_pools(
+            balancer, [name for name, one in config.services.items() if region in one.regions]
+        )
+        for region, balancer in config.balancers.items()
+    }
     unsigned = []
     for name, service in config.services.items():
         pools = {
-            region: _sticky_pools(config.balancers[region], name)
-            for region in service.regions
-            if region in config.balancers
+            region: sticky_in[region][name] for region in service.regions if region in sticky_in
         }
         pools = {region: sticky_pools for region, sticky_pools in pools.items() if sticky_pools}
         if len(pools) > 1 and not config.secrets.cookie:
             unsigned.append(name)
         for (region, own_pools), (other, other_pools) in itertools.pairwise(pools.items()):
-            if not own_pools.keys() & other_pools.keys():
+            if set(own_pools).isdisjoint(other_pools):
                 yield (
                     f"{name}: its sessions are in the pool {', '.join(own_pools)} of {region}, "
                     f"and in {', '.join(other_pools)} of {other}. Users who move to the other one "
@@ -285,14 +290,18 @@ def _note_sessions(config: Config) -> Iterator[str]:
         )
 
 
-def _sticky_pools(balancer: BalancerSection, service: str) -> dict[str, PoolSection]:
-    """Return the pools with sticky sessions that serve a service."""
-    routes = routes_serving(balancer, service)
-    named = {name for route in routes for name in route.pool_names}
-    return {
-        name: pool
-        for name, pool in balancer.pools.items()
-        if pool.sticky is not None
-        and pool.sticky.forward
-        and (name in named or not balancer.routes)
+def _sticky_pools(balancer: BalancerSection, services: Iterable[str]) -> dict[str, list[str]]:
+    """Return, for each service, its pools with sticky sessions in the order of the file."""
+    positions = {
+        name: position
+        for position, (name, pool) in enumerate(balancer.pools.items())
+        if pool.sticky is not None and pool.sticky.forward
     }
+    if not (balancer.routes and positions):
+        return {service: list(positions) for service in services}
+    index = RouteIndex(balancer.routes)
+    by_service = {}
+    for service in services:
+        named = {name for route in index.serving(service) for name in route.pool_names}
+        by_service[service] = sorted(positions.keys() & named, key=positions.__getitem__)
+    return by_service

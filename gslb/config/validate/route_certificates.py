@@ -16,9 +16,9 @@ from gslb.config.compile.certificate_names import (
     is_host_name,
     wildcard_of,
 )
+from gslb.config.files.zone_names import hosts_matching
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection
-from gslb.config.validate.hosts import hosts_matching
 from gslb.model import Plan
 
 

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from itertools import product
 from typing import NamedTuple
 
 from gslb.common.patterns import PatternSet, glob_pattern, is_glob
 from gslb.config.files.yaml_reader import Document
+from gslb.config.files.zone_names import hosts_matching
 from gslb.config.schema.match import MatchSection, Regex, plain_path
 from gslb.config.schema.plugins import KeyPath, suggest
 from gslb.config.schema.region import ROUTES_MAX, BalancerSection
 from gslb.config.schema.routes import RouteSection, access_rule
-from gslb.config.validate.hosts import hosts_matching
-from gslb.model import UNLIMITED_BYTES, Buffering
+from gslb.model import UNLIMITED_BYTES, Buffering, Condition
 
 _ROUTES: KeyPath = ("balancer", "routes")
+_Key = tuple[str, str, Condition | None]  # a host, a path or pattern, and one condition
 
 
 def check_routes(
@@ -36,7 +40,9 @@ def check_routes(
         for path, name in pools_named(route):
             if name not in pools:
                 document.add_at(
-                    (*_ROUTES, index, *path), f"there is no pool {name!r}", suggest(name, pools)
+                    (*_ROUTES, index, *path),
+                    f"there is no pool {name!r}",
+                    partial(suggest, name, pools),
                 )
         mirrored = balancer.pools.get(route.mirror.pool) if route.mirror is not None else None
         if mirrored is not None and mirrored.proxy_protocol:
@@ -135,7 +141,8 @@ class _Case(NamedTuple):
     route: int
     host: str
     path: str | Regex
-    match: MatchSection
+    methods: frozenset[str]
+    conditions: frozenset[Condition]
 
 
 def _check_reachability(
@@ -150,7 +157,7 @@ def _check_reachability(
         return
 
     cases = [
-        _Case(index, host, path, match)
+        _Case(index, host, path, frozenset(match.method or ()), frozenset(match.conditions))
         for index, match in enumerate(matches)
         for host in match.host_patterns
         for path in match.path_patterns
@@ -202,18 +209,29 @@ def _find_unreachable(
     expressions aren't compared with each other.
     """
     patterns = _PathPatterns(document, cases)
-    earlier: dict[tuple[str, str], list[_Case]] = {}
+    uses = Counter(condition for case in cases for condition in case.conditions)
+
+    def key_of(case: _Case, path: str) -> _Key:
+        # A case shadows only those with all of its conditions, so it is listed under the rarest.
+        return case.host, path, min(case.conditions, key=uses.__getitem__, default=None)
+
+    by_pattern: dict[_Key, list[_Case]] = {}
+    for case in cases:
+        if pattern := _pattern(case.path):
+            by_pattern.setdefault(key_of(case, pattern), []).append(case)
+
+    earlier: dict[_Key, list[_Case]] = {}
     for case in cases:
         hosts = _covering_hosts(case.host, aliases)
-        candidates = [
-            other for key in _covering_keys(case.path, hosts) for other in earlier.get(key, ())
-        ]
-        candidates += [other for other in patterns.matching(case.path) if other.host in hosts]
+        conditions = (None, *case.conditions)
+        paths = (earlier, _covering_paths(case.path)), (by_pattern, patterns.matching(case.path))
         covering = min(
             (
                 other.route
-                for other in candidates
-                if other.route < case.route and _has_no_extra_conditions(other.match, case.match)
+                for listed, keys in paths
+                for key in product(hosts, keys, conditions)
+                for other in listed.get(key, ())
+                if other.route < case.route and _has_no_extra_conditions(other, case)
             ),
             default=None,
         )
@@ -221,32 +239,29 @@ def _find_unreachable(
             yield case, covering
         elif not document.any_invalid_in((*_ROUTES, case.route)):
             # Invalid conditions are replaced by defaults, which would match too much.
-            earlier.setdefault((case.host, _path_key(case.path)), []).append(case)
+            earlier.setdefault(key_of(case, _path_key(case.path)), []).append(case)
 
 
 class _PathPatterns:
     """All globs and regular expressions of a file, to match an exact path in one pass."""
 
     def __init__(self, document: Document, cases: Iterable[_Case]) -> None:
-        by_pattern: dict[str, list[_Case]] = {}
-        for case in cases:
-            if text := _pattern(case.path):
-                by_pattern.setdefault(text, []).append(case)
-        self._cases = list(by_pattern.values())  # by index in the set
+        last_route = {text: case.route for case in cases if (text := _pattern(case.path))}
+        self._texts = list(last_route)  # by index in the set
         self._set: PatternSet | None = None
-        if by_pattern:
+        if self._texts:
             try:
-                self._set = PatternSet(list(by_pattern))
+                self._set = PatternSet(self._texts)
             except ValueError as error:  # each pattern alone was valid
-                path = (*_ROUTES, self._cases[-1][-1].route, "match", "path")
+                path = (*_ROUTES, last_route[self._texts[-1]], "match", "path")
                 document.add_at(path, str(error), "use fewer or simpler patterns")
 
-    def matching(self, path: str | Regex) -> Iterator[_Case]:
-        """Yield the cases whose pattern matches this exact path."""
+    def matching(self, path: str | Regex) -> list[str]:
+        """Return the patterns that match this exact path."""
         exact = plain_path(path)
-        if self._set is not None and exact and not exact.endswith("*"):
-            for position in self._set.matching(exact.encode("ascii")):
-                yield from self._cases[position]
+        if self._set is None or not exact or exact.endswith("*"):
+            return []
+        return [self._texts[position] for position in self._set.matching(exact.encode("ascii"))]
 
 
 def _pattern(path: str | Regex) -> str:
@@ -266,16 +281,15 @@ def _covering_hosts(host: str, aliases: Mapping[str, str]) -> set[str]:
     return hosts.union(*(_covering_hosts(aliases[alias], {}) for alias in hosts & aliases.keys()))
 
 
-def _covering_keys(path: str | Regex, hosts: Iterable[str]) -> list[tuple[str, str]]:
-    """Return each host and path that would match all requests for this path and these hosts."""
+def _covering_paths(path: str | Regex) -> set[str]:
+    """Return the `_path_key` of each path that would match all requests for this one."""
     key = _path_key(path)
     # Every path that a glob matches starts with this stem.
     stem = "" if isinstance(path, Regex) else key.partition("*")[0]
-    paths = {"*", key, *(f"{stem[:length]}*" for length in range(1, len(stem) + 1))}
-    return [(host, covering) for host in hosts for covering in paths]
+    return {"*", key, *(f"{stem[:length]}*" for length in range(1, len(stem) + 1))}
 
 
-def _has_no_extra_conditions(earlier: MatchSection, later: MatchSection) -> bool:
+def _has_no_extra_conditions(earlier: _Case, later: _Case) -> bool:
     """Return whether the earlier route's conditions hold whenever the later route's do."""
-    methods = not earlier.method or (later.method and set(later.method) <= set(earlier.method))
-    return bool(methods) and set(earlier.conditions) <= set(later.conditions)
+    methods = not earlier.methods or (later.methods and later.methods <= earlier.methods)
+    return bool(methods) and earlier.conditions <= later.conditions

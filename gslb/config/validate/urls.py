@@ -17,12 +17,13 @@ from gslb.config.compile.forwarding import all_timeouts, frontdoor_modes
 from gslb.config.compile.plan import all_edges
 from gslb.config.files.source import Source
 from gslb.config.files.yaml_reader import Document
-from gslb.config.files.zone_names import inside, zone_of
+from gslb.config.files.zone_names import domains_of, zone_of
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection
 from gslb.config.schema.services import ServiceSection
+from gslb.config.validate.route_hosts import RouteIndex, route_serves
 from gslb.config.validate.zones import path_of
 from gslb.model import UNIX
 
@@ -38,7 +39,7 @@ def check_urls(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]])
         if source.model is None or source.model.balancer is None:
             continue
         document = source.document
-        routes = source.model.balancer.routes
+        index = RouteIndex(source.model.balancer.routes)
         users: dict[str, list[str]] = {}  # the services at each URL
         hosts: dict[str, list[str]] = {}  # the same, with their aliases
         for name, service in cluster.services.items():
@@ -48,15 +49,14 @@ def check_urls(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]])
                 hosts.setdefault(url, []).extend((name, *service.aliases))
         _check_cookies(source.document, source.model.balancer, hosts)
         for url, names in users.items():
-            for name, route_index in _find_captured_services(routes, names):
+            for name, other, position in _find_captured_services(index, names):
                 if name in reported:
                     continue
                 reported.add(name)
-                other = next(user for user in names if route_serves(routes[route_index], user))
                 message = (
                     f"the front door would send its clients to the pool of {other}: both services "
                     f"have the URL {url}, and the route in "
-                    f"{document.file}:{document.line('balancer', 'routes', route_index)} takes "
+                    f"{document.file}:{document.line('balancer', 'routes', position)} takes "
                     "its requests"
                 )
                 path = path_of(main.document, "services", name)
@@ -207,55 +207,42 @@ def _check_cookies(
     document: Document, balancer: BalancerSection, users: Mapping[str, Sequence[str]]
 ) -> None:
     """Report domain cookies that redirected clients would reject. ``users`` has names by URL."""
+    refusing: dict[str, str] = {}  # by domain, the first host outside it to which its clients go
+    for url, names in users.items():
+        host = urlsplit(url).hostname or ""
+        for domain in {one for name in names for one in domains_of(name)} - {*domains_of(host)}:
+            refusing.setdefault(domain, host)
     for pool, section in balancer.pools.items():
-        domain = section.sticky.domain if section.sticky is not None else None
-        if not domain:
-            continue
-        for url, names in users.items():
-            host = urlsplit(url).hostname or ""
-            if any(inside(name, domain) for name in names) and not inside(host, domain):
-                message = (
-                    f"browsers refuse this cookie from {host}, where the front door sends them"
-                )
-                remedy = f"give the region a url with a name in {domain}"
-                document.add_at(("balancer", "pools", pool, "sticky", "domain"), message, remedy)
-                break
+        if section.sticky is not None and section.sticky.domain in refusing:
+            domain = section.sticky.domain
+            message = f"browsers refuse this cookie from {refusing[domain]}, where the front door sends them"
+            remedy = f"give the region a url with a name in {domain}"
+            document.add_at(("balancer", "pools", pool, "sticky", "domain"), message, remedy)
 
 
 def _find_captured_services(
-    routes: Sequence[RouteSection], names: Sequence[str]
-) -> Iterator[tuple[str, int]]:
-    """Yield each service whose own route is never reached, and the route that captures it.
+    index: RouteIndex, names: Sequence[str]
+) -> Iterator[tuple[str, str, int]]:
+    """Yield each service whose own route is never reached, and the service and route that capture it.
 
     Routes with a path or another condition can tell clients apart, so only routes after one
     without any conditions count.
     """
-    catch_alls = (
-        index
-        for index, route in enumerate(routes)
-        if takes_all(route) and any(route_serves(route, name) for name in names)
-    )
-    index = next(catch_alls, None)
-    if index is None or len(names) < 2:
+    routes = index.routes
+    position = next((one for one in index.positions(*names) if takes_all(routes[one])), None)
+    if position is None or len(names) < 2:
         return
 
-    first = routes[index]
+    first = routes[position]
+    owner = next(name for name in names if route_serves(first, name))
     for name in names:
         if not route_serves(first, name):
-            later = [route for route in routes[index + 1 :] if route_serves(route, name)]
+            later = [routes[one] for one in index.positions(name) if one > position]
             last = next(
-                (position for position, route in enumerate(later) if takes_all(route)), len(later)
+                (count for count, route in enumerate(later) if takes_all(route)), len(later)
             )
             if any(_destination(route) != _destination(first) for route in later[: last + 1]):
-                yield name, index
-
-
-def route_serves(route: RouteSection, name: str) -> bool:
-    """Return whether a host of the route, which may be a wildcard, matches a name."""
-    return any(
-        host == name or (host.startswith("*") and name.endswith(host[1:]))
-        for host in route.match.host_patterns
-    )
+                yield name, owner, position
 
 
 def takes_all(route: RouteSection) -> bool:

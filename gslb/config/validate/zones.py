@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -77,10 +78,10 @@ def check_zones(
         if zone_of(name, origins) is None and not has_front_door:
             path = path_of(document, "services", name)
             message = f"the service {name} is in no configured zone"
-            remedy = (
+            advice = (
                 "add its zone, or serve it at the front door by writing edge.frontdoor.listen; "
-                f"{suggest(name, origins)}"
             )
+            remedy = partial(suggest, name, origins, advice)
             document.add(document.line(*path), message, remedy, path)
 
     children = _children_to_delegate(cluster.zones)
@@ -132,10 +133,7 @@ def check_aliases(document: Document, cluster: ClusterFile, region_urls: Iterabl
 
 def path_of(document: Document, section: str, name: str) -> KeyPath:
     """Return the path of a service or a zone. In the file, case and a trailing dot may differ."""
-    keys = document.tree.get(section, {})
-    if name in keys:
-        return section, name
-    return section, next((key for key in keys if key.lower().removesuffix(".") == name), name)
+    return section, document.spelling(section, name)
 
 
 def _check_spellings(document: Document, section: str) -> None:

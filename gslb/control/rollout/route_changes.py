@@ -12,13 +12,15 @@ It compares configurations instead of Plans, so that an edge finds them in the p
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from http import HTTPStatus
 
 from gslb.balancer.routing.router import Router
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
-from gslb.config.validate.hosts import routes_serving
+from gslb.config.schema.region import BalancerSection
+from gslb.config.validate.route_hosts import RouteIndex, route_indexes
 from gslb.control.rollout.models import RegionChanges
 from gslb.model import Route
 from gslb.model.findings import ConfigFinding
@@ -134,13 +136,14 @@ def weaker_access(old: Config, new: Config) -> Iterator[ConfigFinding]:
 
     The networks in the rules aren't compared, because they may differ between regions on purpose.
     """
+    rules_in = partial(_access_rules, new.balancers, route_indexes(new))
     for name, service in new.services.items():
         if name not in old.services:
             continue
         peers = set(service.regions).intersection(old.services[name].regions)
         for region in sorted(set(service.regions) - peers):
-            expected = {rule for peer in peers for rule in _access_rules(new, peer, name)}
-            if missing := sorted(expected - set(_access_rules(new, region, name))):
+            expected = {rule for peer in peers for rule in rules_in(peer, name)}
+            if missing := sorted(expected - set(rules_in(region, name))):
                 text = (
                     f"{name}: {region} would serve clients that its other regions refuse: it lacks "
                     + ", ".join(missing[:RULES_SHOWN])
@@ -148,9 +151,14 @@ def weaker_access(old: Config, new: Config) -> Iterator[ConfigFinding]:
                 yield ConfigFinding.of("weaker-access", region, name, text=text)
 
 
-def _access_rules(config: Config, region: str, service: str) -> Iterator[str]:
+def _access_rules(
+    balancers: Mapping[str, BalancerSection],
+    indexes: Mapping[str, RouteIndex],
+    region: str,
+    service: str,
+) -> Iterator[str]:
     """Describe each way in which a region refuses clients. Another balancer has no known one."""
-    balancer = config.balancers.get(region)
+    balancer = balancers.get(region)
     if balancer is None:
         return
     if balancer.allow:
@@ -159,7 +167,7 @@ def _access_rules(config: Config, region: str, service: str) -> Iterator[str]:
         yield "`balancer.deny`"
     if any(listener.requires_client_certificate for listener in balancer.listen):
         yield "a listener that requires client certificates"
-    for route in routes_serving(balancer, service):
+    for route in indexes[region].serving(service):
         rules = {
             "`allow`": route.allow,
             "`deny`": route.deny,

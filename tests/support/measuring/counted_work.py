@@ -6,7 +6,10 @@ from collections.abc import Callable
 
 
 class ExecutedLines:
-    """A context that counts in `count`."""
+    """A context that counts in `count`, in the modules that begin with one of `prefixes`."""
+
+    def __init__(self, prefixes=("gslb.",)):
+        self._prefixes = prefixes
 
     def __enter__(self):
         self.count = 0
@@ -18,7 +21,8 @@ class ExecutedLines:
         sys.settrace(self._previous)
 
     def _on_call(self, frame, _event, _argument):
-        return self._on_line if frame.f_globals.get("__name__", "").startswith("gslb.") else None
+        module = frame.f_globals.get("__name__", "")
+        return self._on_line if module.startswith(self._prefixes) else None
 
     def _on_line(self, _frame, event, _argument):
         self.count += event == "line"

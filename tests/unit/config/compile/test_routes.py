@@ -21,7 +21,7 @@ def compiled(folder, route: str) -> Route:
     config = loaded(folder, written(route))
     plan = compile_plan(config, generation=1, region="west", geo=None)
     (compiled_route,) = compile_routes(
-        config.regions["west"].balancer.routes[0], plan.regions["west"], plan.services
+        config.regions["west"].balancer.routes[:1], plan.regions["west"], plan.services
     )
     assert compiled_route == plan.balancer.routes[0]
     return compiled_route
