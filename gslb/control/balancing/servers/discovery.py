@@ -19,7 +19,7 @@ from gslb.common.resolver.client import NoReply
 from gslb.common.tasks import keep_running
 from gslb.common.text import counted, quoted
 from gslb.control.balancing.servers.dns_lookup import DnsLookup
-from gslb.control.balancing.servers.endpoint_slices import PODS_MAX, servers_at_pods
+from gslb.control.balancing.servers.endpoint_slices import PODS_MAX, servers_at_pods, within_limit
 from gslb.control.balancing.servers.responses import DiscoveryStatus, PoolDiscovery
 from gslb.control.balancing.servers.rotation import Rotation
 from gslb.control.plans.component import Plans
@@ -198,7 +198,7 @@ class ServerDiscovery(Component):
                 servers = ()
         elif not problem:
             try:
-                servers = servers_at_pods(rule, slices.objects)
+                servers, problem = within_limit(rule, servers_at_pods(rule, slices.objects))
                 discovered.was_resolved = True
             except KubernetesError as error:
                 problem = str(error)

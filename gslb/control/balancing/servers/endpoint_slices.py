@@ -40,12 +40,25 @@ def servers_at_pods(rule: Discovery, slices: Iterable[EndpointSlice]) -> tuple[S
     by_id: dict[str, Server] = {}
     for server in sorted(by_pod.values(), key=lambda server: (server.draining, server.id)):
         by_id.setdefault(server.id, server)
-    servers = list(by_id.values())[:PODS_MAX]
+    servers = list(by_id.values())
     if all(server.draining for server in servers):  # as in kube-proxy: they are better than none
         servers = [replace(server, draining=False) for server in servers]
     # With a weight, replaced pods would count as lost capacity, and a deploy would move clients.
     servers = [replace(server, weight=0) if server.draining else server for server in servers]
     return tuple(sorted(servers, key=lambda server: server.id))
+
+
+def within_limit(rule: Discovery, servers: tuple[Server, ...]) -> tuple[tuple[Server, ...], str]:
+    """Return at most PODS_MAX servers, and the problem to report if others are refused.
+
+    After a failed DNS lookup, a pool keeps its old servers. That would be wrong here, because
+    Kubernetes soon gives the addresses of old pods to others.
+    """
+    if len(servers) <= PODS_MAX:
+        return servers, ""
+    kept = sorted(servers, key=lambda server: server.draining)[:PODS_MAX]
+    problem = f"{rule.kubernetes} has more than {PODS_MAX:,} pods, and the rest get no requests"
+    return tuple(sorted(kept, key=lambda server: server.id)), f"{problem}: split the Service"
 
 
 def _is_pod_address(text: str) -> bool:

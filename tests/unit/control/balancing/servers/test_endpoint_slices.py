@@ -6,10 +6,10 @@ import pytest
 from pydantic import ValidationError
 
 from gslb.config.schema.pool import PoolSection
-from gslb.control.balancing.servers.endpoint_slices import PODS_MAX, servers_at_pods
+from gslb.control.balancing.servers.endpoint_slices import PODS_MAX, servers_at_pods, within_limit
 from gslb.errors import KubernetesError
 from gslb.kubernetes.objects import ENDPOINT_SLICES
-from gslb.model import Server
+from gslb.model import Discovery, Server
 from tests.support.config.kubernetes_objects import endpoint, endpoint_slice
 
 FIRST = Server("10.0.0.1:8000", "10.0.0.1", 8000)
@@ -49,9 +49,15 @@ def test_one_of_several_ports_must_be_selected():
         servers(item)
 
 
-def test_the_number_of_pods_is_limited():
-    pods = [endpoint(f"10.0.{number // 256}.{number % 256}") for number in range(PODS_MAX + 1)]
-    assert len(servers(endpoint_slice("web", *pods))) == PODS_MAX
+@pytest.mark.parametrize("excess", [0, 1])
+def test_pods_beyond_the_limit_are_refused_and_reported(excess):
+    pods = [endpoint(f"10.1.{number // 256}.{number % 256}") for number in range(PODS_MAX)]
+    leaving = [endpoint("10.0.0.1", terminating=True)] * excess
+    found = servers(endpoint_slice("web", *leaving, *pods))
+    kept, problem = within_limit(Discovery(kubernetes="shop/web"), found)
+    assert kept == found[excess:]
+    assert len(kept) == PODS_MAX
+    assert problem.startswith("shop/web has more than 10,000 pods") if excess else not problem
 
 
 @pytest.mark.parametrize(
