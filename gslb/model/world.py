@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from operator import itemgetter
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from gslb.model.balancing import Balancer, LimitShare, SessionCookie
 from gslb.model.breakers import BreakerState
@@ -358,6 +358,20 @@ class Status:
             return region
         internal = region.internal and region.internal.without(current.internal_omitted)
         return replace(region, ipv4=current.ipv4, ipv6=current.ipv6, internal=internal)
+
+    def for_pools(self, pools: Iterable[str]) -> dict[str, Status]:
+        """Return a copy for each pool, without the entries of the other pools' servers.
+
+        Each pool would otherwise read the entries of all, which takes quadratic time.
+        """
+        own: dict[str, dict[str, Any]] = {
+            pool: {"servers": {}, "breakers": {}, "server_flags": {}} for pool in pools
+        }
+        for name in ("servers", "breakers", "server_flags"):
+            for key, value in getattr(self, name).items():
+                if entries := own.get(key.partition("/")[0]):
+                    entries[name][key] = value
+        return {pool: replace(self, **entries) for pool, entries in own.items()}
 
 
 @dataclass(frozen=True, slots=True)

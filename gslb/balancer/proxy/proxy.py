@@ -236,8 +236,9 @@ class Proxy:
             self._configure(world.plan, balancer, status)
         else:
             now = self.runtime.clock()
-            for pool in self.pools.values():
-                pool.update_status(pool.state.pool, status, now)
+            statuses = status.for_pools(self.pools)
+            for name, pool in self.pools.items():
+                pool.update_status(pool.state.pool, statuses[name], now)
             self.reporter.update(status.breakers)
 
         self.meter.update(status)
@@ -317,8 +318,9 @@ class Proxy:
             self.pools[name].leave()
         for name in self._region_pools.keys() - balancer.region_failover.pools.keys():
             self._region_pools[name].leave()
+        statuses = status.for_pools(balancer.pools)
         self.pools = {
-            name: self._update_pool(pool, status, in_use, plan, self.pools)
+            name: self._update_pool(pool, statuses[name], in_use, plan, self.pools)
             for name, pool in balancer.pools.items()
         }
 
