@@ -8,6 +8,7 @@ from gslb.common.json_documents import to_json
 from gslb.control.status.cluster_view import (
     cluster_view,
 )
+from gslb.control.status.impact import client_impact
 from gslb.model import Leadership, RegionStatus, State, Status
 from gslb.model.problems import ProblemState
 from tests.support.control.cluster_facts import (
@@ -38,6 +39,7 @@ def failing(*rows, **more):
 
 
 def test_problems_without_client_impact():
+    assert client_impact(facts()).text == "No client impact"
     assert impact() == (["No client impact"], "ok", True)
     assert impact(problems=[problem("the disk is full")])[1:] == ("ok", True)
     assert impact(problems=[problem("only one edge is left", "page")])[1:] == ("unknown", False)
