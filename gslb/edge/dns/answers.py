@@ -8,13 +8,12 @@ include their signatures and NSEC records (RFC 4035 §3.1).
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import NamedTuple
 
-from gslb.edge.dns.dnssec.signed_zone import MissingSignature, NameMatch, SignedZone
+from gslb.edge.dns.dnssec.signed_zone import MissingSignature, SignedZone
 from gslb.edge.dns.wire import (
     AA,
     AAAA,
@@ -35,8 +34,10 @@ from gslb.edge.dns.wire import (
     NS,
     NSEC,
     NXDOMAIN,
+    POINTER,
     QR,
     RD,
+    RECORD_FIELDS,
     REFUSED,
     RRSIG,
     SERVFAIL,
@@ -52,7 +53,7 @@ from gslb.edge.dns.wire import (
     name_text,
     skip_name,
 )
-from gslb.edge.dns.zones import CHAIN_MAX, EMPTY, CompiledZone, Node, Zones
+from gslb.edge.dns.zones import CHAIN_MAX, EMPTY, CompiledZone, Match, Node, Zones
 from gslb.model import Service
 from gslb.model.zones import NAME_BYTES_MAX
 
@@ -70,7 +71,6 @@ _HOST_OFFSETS = {NS: 0, MX: 2, SRV: 6, SVCB: 2, HTTPS: 2}
 # The data of the HINFO record that answers a query of the type ANY (RFC 8482 §4.2).
 _HINFO = b"\x07RFC8482\0"
 _VERSION = b"gslb"
-_RECORD_FIELDS = struct.Struct("!HHIH")  # type, class, TTL, length of the data
 
 
 class SignedOwner(NamedTuple):
@@ -129,34 +129,46 @@ def resolve(
     if cls == CLASS_CH:
         return _answer_chaos_query(name, kind, node_id)
 
-    zone = zones.find(name)
+    zone, path = zones.find_with_path(name)
     if cls != CLASS_IN or zone is None:
         return Response(REFUSED, authoritative=False, ede=EDE_NOT_AUTHORITATIVE)
     if kind in (AXFR, IXFR):
         return Response(REFUSED, authoritative=False, ede=EDE_PROHIBITED)
+    return resolve_in(zones, zone, name, zone.match(name, path), kind, dnssec=dnssec)
+
+
+def resolve_in(
+    zones: Zones, zone: CompiledZone, name: bytes, match: Match, kind: int, *, dnssec: bool
+) -> Response:
+    """Like `resolve` for an ordinary question, if the name's zone and its `match` are known."""
+    response = Response()
+    response.exists = (
+        match[0] == "exact"
+        or (match[0] in {"delegation", "dname"} and zone.get(name) is not None)
+        or (name in zones.claims and (not zone.dnssec or name in zone.updates.claimed))
+    )
 
     # Follow the chain of CNAME records until it ends, loops, or leaves the zones that we serve.
-    response = Response(exists=zone.get(name) is not None)
-    if name in zones.claims and (not zone.dnssec or name in zone.updates.claimed):
-        response.exists = True
-    seen = set()
-    for _ in range(CHAIN_MAX + 1):
-        seen.add(name)
+    seen: tuple[bytes, ...] = ()
+    while len(seen) <= CHAIN_MAX:
+        seen += (name,)
         # A DS record belongs to the parent's side of a zone cut (RFC 4035 §3.1.4.1).
         if kind == DS and name == zone.origin:
             zone = _parent_zone(zones, name) or zone
+            match = zone.match(name)
         look_up = _look_up_signed_name if dnssec and zone.dnssec else _look_up_name
         try:
-            target = look_up(zones, zone, name, kind, response)
+            target = look_up(zones, zone, name, match, kind, response)
         except MissingSignature:
             return Response(SERVFAIL, authoritative=False, ede=EDE_NOT_READY)
         if target is None or target in seen:
             break
-        next_zone = zones.find(target)
+        next_zone, path = zones.find_with_path(target)
         if next_zone is None:
             break
         zone = next_zone
         name = target
+        match = zone.match(name, path)
 
     if response.proofs and response.steered is None:
         response.authority += response.proofs.values()
@@ -165,7 +177,7 @@ def resolve(
 
 
 def _look_up_name(
-    zones: Zones, zone: CompiledZone, name: bytes, kind: int, response: Response
+    zones: Zones, zone: CompiledZone, name: bytes, match: Match, kind: int, response: Response
 ) -> bytes | None:
     """Add the records of `name` in `zone` to `response`.
 
@@ -174,7 +186,7 @@ def _look_up_name(
     """
     # A DNAME or a delegation hides all records below it. Only the DS record at a delegation is
     # answered from this zone.
-    cut = zone.cut(name) if zone.has_cuts else None
+    cut = zone.cut(name, match) if zone.has_cuts else None
     if cut is not None and cut.type == DNAME:
         return _synthesize_cname(cut, name, kind, response)
     if cut is not None and not (kind == DS and name == cut.owner):
@@ -185,11 +197,12 @@ def _look_up_name(
         response.additional += _additional_addresses(zones, cut)
         return None
 
-    node = zone.node(name)
-    if node is None:
+    how, owner = match
+    if how == "none":
         response.rcode = NXDOMAIN
         response.authority.append(zone.negative)
         return None
+    node = zone.get(owner) or EMPTY
 
     # ANY gets a synthesized HINFO record instead of all record sets (RFC 8482 §4.2).
     if kind == ANY:
@@ -235,19 +248,19 @@ def _look_up_name(
 
 
 def _look_up_signed_name(
-    zones: Zones, zone: CompiledZone, name: bytes, kind: int, response: Response
+    zones: Zones, zone: CompiledZone, name: bytes, match: Match, kind: int, response: Response
 ) -> bytes | None:
     """Like `_look_up_name`, with signatures and proofs. Raises MissingSignature."""
     signed = zone.signed
     if signed is None:
         raise MissingSignature(name_text(zone.origin))
 
-    cut = zone.cut(name) if zone.has_cuts else None
+    cut = zone.cut(name, match) if zone.has_cuts else None
     if cut is not None and cut.type == DNAME:
         # A validator derives the CNAME from the DNAME, so it has no signature (RFC 6672 §5.3.1).
         return _synthesize_cname(signed.signed(cut), name, kind, response)
     if cut is not None and not (kind == DS and name == cut.owner):
-        _look_up_name(zones, zone, name, kind, response)
+        _look_up_name(zones, zone, name, match, kind, response)
         ds = (zone.get(cut.owner) or EMPTY).rrsets.get(DS)
         if ds is not None:
             response.authority.append(signed.signed(ds))
@@ -255,22 +268,25 @@ def _look_up_signed_name(
             response.proofs[cut.owner] = signed.denial(cut.owner, DS)
         return None
 
-    source, proofs = NameMatch(name) if zone.get(name) is not None else signed.match(name)
+    is_exact = cut is not None or match[0] == "exact"
+    source, proofs = (name, ()) if is_exact else signed.match(name)
     for nsec in proofs:
         response.proofs[nsec.owner] = signed.signed_nsec(nsec)
     if source is None:
         response.rcode = NXDOMAIN
-        response.authority.append(signed.signed(zone.negative))
+        response.authority.append(signed.signed_soa(zone.negative))
         return None
 
     # Look up the name under which the records are signed, and then give them the queried one.
     first = len(response.answer)
-    target = _look_up_source(zones, zone, signed, source, kind, response)
-    response.answer[first:] = [
-        (rrset if rrset.type == RRSIG else signed.signed(rrset)).with_owner(name)
-        for rrset in response.answer[first:]
-    ]
-    response.additional = [signed.find_signed(rrset) or rrset for rrset in response.additional]
+    if source != name:
+        match = zone.match(source)
+    target = _look_up_source(zones, zone, source, match, kind, response)
+    for index, rrset in enumerate(response.answer[first:], first):
+        with_rrsigs = rrset if rrset.type == RRSIG else signed.signed(rrset)
+        response.answer[index] = with_rrsigs if source == name else with_rrsigs.with_owner(name)
+    if response.additional:
+        response.additional = [signed.find_signed(rrset) or rrset for rrset in response.additional]
 
     if response.steered is not None:
         service, family, _ = response.steered
@@ -279,35 +295,34 @@ def _look_up_signed_name(
         response.steered = (service, family, name)
         response.signed_owner = SignedOwner(zone, source)
     elif response.authority:
-        response.authority = [signed.signed(zone.negative)]
+        response.authority = [signed.signed_soa(zone.negative)]
         denial = signed.denial(source, kind)
         response.proofs[denial.owner] = denial
     return target
 
 
 def _look_up_source(
-    zones: Zones, zone: CompiledZone, signed: SignedZone, name: bytes, kind: int, response: Response
+    zones: Zones, zone: CompiledZone, name: bytes, match: Match, kind: int, response: Response
 ) -> bytes | None:
     """Like `_look_up_name` for a name that exists, but add only records that have signatures."""
-    node = zone.node(name) or EMPTY
+    assert zone.signed is not None
+    signed_aliases = zone.signed.dynamic.content.aliases
     if kind == ANY:
-        return _look_up_name(zones, zone, name, _type_for_any(node), response)
-
-    alias = node.rrsets.get(ALIAS)
-    if alias is not None and kind == ALIAS:
+        kind = _type_for_any(zone.node(name) or EMPTY)
+    elif kind == ALIAS and ALIAS in (zone.node(name) or EMPTY).rrsets:
         response.authority.append(zone.negative)
         return None
-
-    # The target of an ALIAS may already have newer addresses than the signed ones.
-    if alias is not None and kind in _FAMILIES and kind not in node.rrsets:
-        addresses = signed.dynamic.content.aliases.get(alias.owner)
-        if addresses is not None:
+    elif signed_aliases and kind in _FAMILIES:
+        # The target of an ALIAS may already have newer addresses than the signed ones.
+        rrsets = (zone.node(name) or EMPTY).rrsets
+        addresses = signed_aliases.get(rrsets[ALIAS].owner) if ALIAS in rrsets else None
+        if addresses is not None and kind not in rrsets:
             if kind in addresses:
                 response.answer.append(RRset(name, kind, *addresses[kind]))
             else:
                 response.authority.append(zone.negative)
             return None
-    return _look_up_name(zones, zone, name, kind, response)
+    return _look_up_name(zones, zone, name, match, kind, response)
 
 
 def _type_for_any(node: Node) -> int:
@@ -474,57 +489,46 @@ def pieces(
         question_name: The QNAME in wire form and lower case.
         addresses: For a steered response, the TTL in seconds and the rdatas. None omits them.
     """
-    # The usual negative answer has a fast path, because of floods of queries for random names.
-    if response.authority and not response.answer and response.authority[0].type == SOA:
-        if response.authority[0].rrsigs:
-            return _encode_signed_negative(response.authority, question_name)
-        # AUTHORITY_SECTION is written as a literal here, which saves a lookup.
-        return [(1, 1, _encode_negative(response.authority[0], question_name))]
-
-    composer = Composer(question_name)
     answer = response.answer
+    parts = []
+
+    # All owners in a negative answer end with the zone's name, and so does the question's name.
+    if response.authority and not answer and response.authority[0].type == SOA:
+        origin = response.authority[0].owner
+        pointer = pointer_to(origin, question_name)
+        for rrset in response.authority:
+            segments = split_at_origin(rrset, origin)
+            parts.append((AUTHORITY_SECTION, len(segments) - 1, pointer.join(segments)))
+        return parts
 
     if response.steered is not None and addresses is not None:
         ttl_s, rdatas = addresses
         _, family, owner = response.steered
         answer = [*answer, RRset(owner, A if family == 4 else AAAA, ttl_s, tuple(rdatas))]
 
-    return [
-        (section, len(rrset.rdatas) + len(rrset.rrsigs), composer.rrset(rrset))
-        for section, rrsets in enumerate((answer, response.authority, response.additional))
-        for rrset in rrsets
-    ]
-
-
-def _encode_negative(soa: RRset, question_name: bytes) -> bytes:
-    """Encode an SOA whose owner is a suffix of the question's name."""
-    # The owner is written as a compression pointer into the question.
-    pointer = 0xC000 | HEADER_BYTES + len(question_name) - len(soa.owner)
-    rdata = soa.rdatas[0]
-    return b"".join(
-        (
-            pointer.to_bytes(2, "big"),
-            b"\0\6\0\1",  # type SOA, class IN
-            soa.ttl_s.to_bytes(4, "big"),
-            len(rdata).to_bytes(2, "big"),
-            rdata,
-        )
-    )
-
-
-def _encode_signed_negative(authority: Sequence[RRset], question_name: bytes) -> list[Piece]:
-    """Encode an SOA and the NSEC records of its zone, each with its one signature."""
-    origin_bytes = len(authority[0].owner)
-    pointer = (0xC000 | HEADER_BYTES + len(question_name) - origin_bytes).to_bytes(2, "big")
-    parts = []
-    for rrset in authority:
-        owner = rrset.owner[:-origin_bytes] + pointer
-        (rdata,) = rrset.rdatas
-        (rrsig,) = rrset.rrsigs
-        record = owner + _RECORD_FIELDS.pack(rrset.type, CLASS_IN, rrset.ttl_s, len(rdata)) + rdata
-        signature = owner + _RECORD_FIELDS.pack(RRSIG, CLASS_IN, rrset.ttl_s, len(rrsig)) + rrsig
-        parts.append((AUTHORITY_SECTION, 2, record + signature))
+    composer = Composer(question_name)
+    for section, rrsets in enumerate((answer, response.authority, response.additional)):
+        for rrset in rrsets:
+            records = len(rrset.rdatas) + len(rrset.rrsigs)
+            parts.append((section, records, composer.rrset(rrset)))
     return parts
+
+
+def pointer_to(suffix: bytes, question_name: bytes) -> bytes:
+    """Encode a compression pointer to a suffix of the question's name."""
+    return (POINTER | HEADER_BYTES + len(question_name) - len(suffix)).to_bytes(2, "big")
+
+
+def split_at_origin(rrset: RRset, origin: bytes) -> tuple[bytes, ...]:
+    """Encode an SOA or NSEC record and any signature, to be joined by a pointer to `origin`."""
+    labels = rrset.owner[: -len(origin)]
+    (rdata,) = rrset.rdatas
+    record = RECORD_FIELDS.pack(rrset.type, CLASS_IN, rrset.ttl_s, len(rdata)) + rdata
+    if not rrset.rrsigs:
+        return labels, record
+    (rrsig,) = rrset.rrsigs
+    signature = RECORD_FIELDS.pack(RRSIG, CLASS_IN, rrset.ttl_s, len(rrsig)) + rrsig
+    return labels, record + labels, signature
 
 
 def fit(parts: Sequence[Piece], room: int) -> tuple[list[Piece], bool]:

@@ -10,6 +10,7 @@ compressed).
 from __future__ import annotations
 
 import re
+import struct
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import lru_cache
@@ -97,6 +98,11 @@ ANY = 255
 CAA = 257
 ALIAS = 65401  # a private type, as in PowerDNS: it is answered as A and AAAA
 PLAIN_NAMES = frozenset({NS, CNAME})  # rdata that is one name and may be compressed
+
+# What follows the owner of a record: its type, class and TTL, and the length of its data.
+RECORD_FIELDS = struct.Struct("!HHIH")
+POINTER = 0xC000  # the bits that mark an offset as a compression pointer
+_TO_QUESTION = (POINTER | HEADER_BYTES).to_bytes(2, "big")
 
 # The four counts of a message whose only record is OPT, then that record's owner and type.
 _ONLY_OPT = b"\0\0\0\0\0\0\0\1\0\0\x29"
@@ -197,6 +203,18 @@ def suffixes(name: bytes) -> Iterator[bytes]:
         yield name[offset:]
         offset += 1 + name[offset]
     yield b"\0"
+
+
+def is_within(name: bytes, ancestor: bytes) -> bool:
+    """Whether `name` is `ancestor`, or below it."""
+    if not name.endswith(ancestor):
+        return False
+    # The same bytes could also begin in the middle of a label.
+    start = len(name) - len(ancestor)
+    offset = 0
+    while offset < start:
+        offset += 1 + name[offset]
+    return offset == start
 
 
 # Reading
@@ -394,9 +412,10 @@ def read_name(wire: bytes, offset: int) -> bytes:
 # Writing
 
 
-@dataclass(frozen=True, slots=True)
+# It isn't frozen only because that would make it four times as slow to create.
+@dataclass(slots=True, unsafe_hash=True)
 class RRset:
-    """The records of one owner and type.
+    """The records of one owner and type. Never change an instance.
 
     `owner` is in wire form and lower case, and `rdatas` are uncompressed. `rrsigs` has the data of
     the RRSIG records that are sent with the set.
@@ -438,56 +457,53 @@ class Composer:
     sent: `position` tracks the offset of the next byte in the message.
     """
 
+    __slots__ = ("_pointers", "_question_name", "position")
+
     def __init__(self, question_name: bytes) -> None:
         """`question_name` is in wire form and lower case, at offset 12 of the message."""
-        self._offsets: dict[bytes, int] = {}
+        self._question_name = question_name
+        # How to write each name that the message contains. Most answers have no name but that of
+        # the question, so its suffixes are added only when another one appears.
+        self._pointers = {question_name: _TO_QUESTION, b"\0": b"\0"}
         self.position = HEADER_BYTES + len(question_name) + 4
-        self._register_suffixes(question_name, HEADER_BYTES)
 
-    def name(self, name: bytes) -> bytes:
+    def _name(self, name: bytes) -> bytes:
         """Encode `name` as labels and a pointer. Later names can point to it."""
-        lower = name.lower()
-        prefix_bytes = 0
-
-        # Replace the longest suffix that the message already contains with a pointer to it.
-        for suffix in suffixes(lower):
-            if suffix in self._offsets:
-                written = name[:prefix_bytes] + (0xC000 | self._offsets[suffix]).to_bytes(2, "big")
-                break
-            prefix_bytes += 1 + suffix[0]
-        else:
-            written = name
-
-        self._register_suffixes(lower, self.position)
+        written = self._pointers.get(name)
+        if written is None:
+            if question := self._question_name:
+                self._question_name = b""
+                self._compress(question[1 + question[0] :] or b"\0", HEADER_BYTES + 1 + question[0])
+            written = self._compress(name, self.position)
         self.position += len(written)
         return written
 
-    def _register_suffixes(self, name: bytes, name_offset: int) -> None:
-        """Record the offset of each suffix of a name, as a target for compression pointers."""
-        for suffix in suffixes(name):
-            if suffix == b"\0" or suffix in self._offsets or name_offset > POINTER_OFFSET_MAX:
-                break
-            self._offsets[suffix] = name_offset
-            name_offset += 1 + suffix[0]
+    def _compress(self, name: bytes, offset: int) -> bytes:
+        """Replace the longest known suffix of a name at `offset`, and record the longer ones."""
+        pointers = self._pointers
+        suffix = lower = name.lower()
+        start = 0
+        while suffix not in pointers:
+            if offset + start <= POINTER_OFFSET_MAX:
+                pointers[suffix] = (POINTER | offset + start).to_bytes(2, "big")
+            start += 1 + suffix[0]
+            suffix = lower[start:]
+        return name[:start] + pointers[suffix]
 
     def rrset(self, rrset: RRset) -> bytes:
         """Encode all records of a set and its signatures, as the next bytes of the message."""
-        fixed = (
-            rrset.type.to_bytes(2, "big")
-            + rrset.cls.to_bytes(2, "big")
-            + rrset.ttl_s.to_bytes(4, "big")
-        )
-        parts = []
+        kind = rrset.type
+        parts: list[bytes] = []
         for rdata in rrset.rdatas:
-            owner = self.name(rrset.owner)
+            owner = self._name(rrset.owner)
             # Skip the type, class, TTL and length, because the data may contain a name to compress.
             self.position += 10
-            if rrset.type in PLAIN_NAMES:
-                data = self.name(rdata)
+            if kind in PLAIN_NAMES:
+                data = self._name(rdata)
             else:
                 data = rdata
                 self.position += len(data)
-            parts.append(owner + fixed + len(data).to_bytes(2, "big") + data)
+            parts += (owner, RECORD_FIELDS.pack(kind, rrset.cls, rrset.ttl_s, len(data)), data)
         if rrset.rrsigs:
             parts.append(self.rrset(rrset.rrsig_set()))
         return b"".join(parts)

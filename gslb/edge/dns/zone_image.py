@@ -17,7 +17,7 @@ from array import array
 from collections.abc import Collection, Iterator, Mapping
 from zlib import crc32
 
-from gslb.edge.dns.wire import ALIAS, RRset
+from gslb.edge.dns.wire import ALIAS, DNAME, NS, RRset
 
 MAGIC = b"gslbzon2"
 _HAS_CUTS = 1  # flag: the zone has delegations or DNAMEs
@@ -104,7 +104,7 @@ class ZoneImage:
         self._mask = slots - 1
         self._table: memoryview[int] = self._data[_HEADER.size : end].cast("I")
 
-    def _find(self, name: bytes) -> int:
+    def find(self, name: bytes) -> int:
         """Return the offset after the name in its node, or 0 if the name doesn't exist."""
         table = self._table
         mask = self._mask
@@ -119,11 +119,11 @@ class ZoneImage:
 
     def __contains__(self, name: bytes) -> bool:
         """Whether the name exists, if only as the ancestor of others."""
-        return bool(self._find(name))
+        return bool(self.find(name))
 
     def get(self, name: bytes) -> dict[int, RRset] | None:
         """Return the record sets of a name by type, or None if the name doesn't exist."""
-        offset = self._find(name)
+        offset = self.find(name)
         if not offset:
             return None
         data = self._data
@@ -137,9 +137,32 @@ class ZoneImage:
             for _ in range(records):
                 (length,) = _LENGTH.unpack_from(data, offset)
                 offset += 2 + length
-                rdatas.append(bytes(data[offset - length : offset]))
+                rdatas.append(data[offset - length : offset].tobytes())
             rrsets[kind] = RRset(name, kind, ttl_s, tuple(rdatas))
         return rrsets
+
+    def cut_type(self, offset: int) -> int:
+        """Return NS or else DNAME if the node that `find` has found has such a set, or else 0."""
+        data = self._data
+        cut = 0
+        sets = data[offset]
+        offset += 1
+        while sets:
+            kind, _, records = _SET.unpack_from(data, offset)
+            if kind == NS:
+                return NS
+            if kind == DNAME:
+                cut = DNAME
+            sets -= 1
+            if sets:
+                offset = self._skip_records(offset + _SET.size, records)
+        return cut
+
+    def _skip_records(self, offset: int, records: int) -> int:
+        data = self._data
+        for _ in range(records):
+            offset += 2 + (data[offset] << 8 | data[offset + 1])
+        return offset
 
     def aliases(self) -> dict[bytes, bytes]:
         """Return the targets of all ALIAS records, in lower case, by owner."""
@@ -168,8 +191,6 @@ class ZoneImage:
             for _ in range(sets):
                 kind, _, records = _SET.unpack_from(data, offset)
                 kinds.append(kind)
-                offset += _SET.size
-                for _ in range(records):
-                    offset += 2 + (data[offset] << 8 | data[offset + 1])
+                offset = self._skip_records(offset + _SET.size, records)
             if kinds:
                 yield name, frozenset(kinds)

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from functools import cache
 from hashlib import blake2b
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from gslb.edge.dns.dnssec.signed_zone import KEY_TYPES, SignedZone
 from gslb.edge.dns.wire import (
@@ -18,6 +18,7 @@ from gslb.edge.dns.wire import (
     CNAME,
     DNAME,
     DS,
+    FORMERR,
     NS,
     NSEC,
     SOA,
@@ -29,10 +30,11 @@ from gslb.edge.dns.wire import (
     suffixes,
 )
 from gslb.edge.dns.zone_builder import wire_name
-from gslb.edge.dns.zone_image import ZoneImage, count_labels
+from gslb.edge.dns.zone_image import ZoneImage
+from gslb.errors import WireError
 from gslb.model import RegionAddresses, Service, World, Zone, ZoneUpdates
 from gslb.model.steering import Claims
-from gslb.model.zones import NAME_BYTES_MAX
+from gslb.model.zones import LABEL_BYTES_MAX, NAME_BYTES_MAX
 
 # At most this many CNAME and ALIAS records are followed inside our zones.
 CHAIN_MAX = 8
@@ -46,6 +48,18 @@ class Node(NamedTuple):
 
     rrsets: Mapping[int, RRset]
     service: Service | None = None
+
+
+# How a zone answers for a name, and the name that is the reason. It is a plain tuple because one
+# is created for each query in a flood of random names.
+#
+#   exact       the name itself, which is configured or has dynamic records
+#   wildcard    the wildcard that covers the name
+#   empty       the name itself, which is only an ancestor of dynamic records
+#   none        the closest configured ancestor, which has no wildcard
+#   delegation  the owner of the NS records at or above the name
+#   dname       the owner of the DNAME record above the name
+Match = tuple[Literal["exact", "wildcard", "empty", "none", "delegation", "dname"], bytes]
 
 
 class SignatureChanges(NamedTuple):
@@ -70,9 +84,9 @@ class CompiledZone:
     """One zone, ready to answer questions.
 
     It combines four sources: the zone's image with the configured records, the services, the
-    records of dynamic updates, and the generated SOA record. `get` looks up an exact name, `node`
-    also considers wildcards, and `cut` finds delegations. All names are in wire form and lower
-    case.
+    records of dynamic updates, and the generated SOA record. `get` looks up an exact name, and
+    `match` also considers wildcards and delegations. `node` and `cut` each consider one of them. All
+    names are in wire form and lower case.
 
     Attributes:
         origin: The name of the zone.
@@ -111,7 +125,7 @@ class CompiledZone:
         names = {suffix for name in services for suffix in suffixes(name)}
         names -= set(suffixes(self.origin))
         self._service_names = frozenset(name for name in names if name not in self._image)
-        self._depth = max([self._image.depth, *map(count_labels, services)])
+        self._origin_has_dname = self.has_cuts and bool(self.configured_rdatas(self.origin, DNAME))
 
     def update(self, updates: ZoneUpdates) -> None:
         """Serve these dynamic records in addition to those of the image."""
@@ -199,28 +213,58 @@ class CompiledZone:
         self._merged_rrsets[name] = merged
         return merged
 
-    def node(self, name: bytes) -> Node | None:
-        """Look up `name`, falling back to the wildcard that covers it (RFC 4592 §3.3.1).
+    def match(self, name: bytes, path: list[bytes] | None = None, *, cuts: bool = True) -> Match:
+        """Find out what answers for a name in the zone, without decoding any record.
 
-        Unlike in the RFC, a name that exists only because of dynamic updates doesn't hide a
+        A delegation applies to its owner and all names below it. A DNAME record applies only to the
+        names below its owner. If several apply, the one closest to the origin wins.
+
+        Unlike in RFC 4592 §3.3.1, a name that exists only because of dynamic updates doesn't hide a
         wildcard. Otherwise, adding `_acme-challenge.www` would stop `*` from matching `www`.
 
-        Returns:
-            The node that answers for the name, or None if the answer is NXDOMAIN.
+        Args:
+            name: The name.
+            path: The name and its ancestors below the origin, longest first, if they are known.
+            cuts: Whether delegations and DNAME records hide the names below them.
         """
+        encloser = self.origin
+        if path is None:
+            path = [suffix for suffix in suffixes(name) if len(suffix) > len(encloser)]
+        cuts = cuts and self.has_cuts
+        if cuts and path and self._origin_has_dname:
+            return "dname", encloser
+
+        # All ancestors of a configured name are configured, so the first missing one ends the walk.
+        image = self._image
+        for ancestor in reversed(path):
+            if offset := image.find(ancestor):
+                cut_type = cuts and image.cut_type(offset)
+                if cut_type == NS:
+                    return "delegation", ancestor
+                if cut_type and ancestor != name:
+                    return "dname", ancestor
+            elif ancestor not in self._service_names:
+                break
+            encloser = ancestor
+        else:
+            return "exact", name
+
+        dynamic = self.updates.names
+        if name in dynamic:
+            return "exact", name
+        # Only the wildcard directly below the closest existing ancestor can match.
+        wildcard = WILDCARD + encloser
+        if image.find(wildcard) or wildcard in self._service_names or wildcard in dynamic:
+            return "wildcard", wildcard
+        return ("empty", name) if name in self._dynamic_names else ("none", encloser)
+
+    def node(self, name: bytes) -> Node | None:
+        """Return the node that answers for a name in the zone, even below a cut, or else None."""
         exact = self.get(name)
         if exact is not None:
             return exact
-
-        # Only the wildcard directly below the closest existing ancestor can match.
-        wildcard = None
-        for ancestor in self._possible_ancestors(name):
-            if self._is_configured(ancestor):
-                wildcard = self.get(WILDCARD + ancestor)
-                break
-
-        # Without a wildcard, an ancestor of a dynamic record is an empty non-terminal.
-        return EMPTY if wildcard is None and name in self._dynamic_names else wildcard
+        how, owner = self.match(name, cuts=False)
+        return None if how == "none" else self.get(owner) or EMPTY
 
     def _is_configured(self, name: bytes) -> bool:
         return name in self._image or name in self._service_names
@@ -274,31 +318,12 @@ class CompiledZone:
         cut = self.cut(name) if self.has_cuts else None
         return cut is None or (cut.owner == name and kind in {DS, NSEC})
 
-    def cut(self, name: bytes) -> RRset | None:
-        """Find the delegation or the DNAME record that takes precedence over records at `name`.
-
-        A delegation applies to its owner and all names below it. A DNAME record applies only to the
-        names below its owner. If several apply, the one closest to the origin wins.
-
-        Returns:
-            The NS or DNAME record set, or None if the zone answers from its own records.
-        """
-        # Walk up from the name to the origin. A cut hides those below it, so the last one wins.
-        topmost = None
-        for ancestor in self._possible_ancestors(name):
-            rrsets = self._image.get(ancestor) or {}
-            if ancestor == self.origin:
-                # The NS records at the origin are the zone's own, so they aren't a cut.
-                return rrsets.get(DNAME, topmost) if ancestor != name else None
-            if NS in rrsets:
-                topmost = rrsets[NS]
-            elif DNAME in rrsets and ancestor != name:
-                topmost = rrsets[DNAME]
-        return topmost
-
-    def _possible_ancestors(self, name: bytes) -> list[bytes]:
-        """List `name` and its ancestors, longest first, except those deeper than the zone."""
-        return last_suffixes(name, self._depth)
+    def cut(self, name: bytes, match: Match | None = None) -> RRset | None:
+        """Return the NS or DNAME set that hides a name in the zone, whose `match` may be known."""
+        how, owner = match or self.match(name)
+        if how not in {"delegation", "dname"}:
+            return None
+        return (self._image.get(owner) or {})[NS if how == "delegation" else DNAME]
 
 
 class Zones:
@@ -339,7 +364,6 @@ class Zones:
             origin: CompiledZone(zone, steered[origin]) for origin, zone in origins.items()
         }
 
-        self._depth = max(map(count_labels, origins), default=0)
         self._updates: Mapping[str, ZoneUpdates] = {}
         self._claims_by_name: Mapping[str, Claims] = {}
         self.claims: dict[bytes, Claims] = {}
@@ -498,22 +522,29 @@ class Zones:
 
     def find(self, name: bytes) -> CompiledZone | None:
         """Return the most specific zone that contains `name`, or None."""
+        return self.find_with_path(name)[0]
+
+    def find_with_path(self, name: bytes) -> tuple[CompiledZone | None, list[bytes]]:
+        """Like `find`, and also return the `path` for `CompiledZone.match`.
+
+        This visits all labels that aren't those of a zone, so it also validates a QNAME.
+
+        Raises:
+            WireError: The bytes, which must end with a zero, are not a name.
+        """
+        if len(name) > NAME_BYTES_MAX:
+            raise WireError("the name is too long", FORMERR)
         by_origin = self.by_origin
-        for suffix in last_suffixes(name, self._depth):
-            if suffix in by_origin:
-                return by_origin[suffix]
-        return None
-
-
-def last_suffixes(name: bytes, labels: int) -> list[bytes]:
-    """List the suffixes of a name with at most `labels` labels, longest first, the root last."""
-    starts = []
-    offset = 0
-    while length := name[offset]:
-        starts.append(offset)
-        offset += 1 + length
-    starts.append(offset)
-    return [name[start:] for start in starts[-labels - 1 :]]
+        path: list[bytes] = []
+        while name not in by_origin:
+            length = name[0]
+            if not length:
+                return None, path
+            path.append(name)
+            name = name[1 + length :]
+            if length > LABEL_BYTES_MAX or not name:
+                raise WireError("invalid label in the name", FORMERR)
+        return by_origin[name], path
 
 
 def soa_record(zone: Zone, origin: bytes, serial: int) -> RRset:

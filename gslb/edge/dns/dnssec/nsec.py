@@ -13,13 +13,15 @@ from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from collections.abc import Set as AbstractSet
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from itertools import accumulate
 from typing import NamedTuple
 
 from gslb.edge.dns.wire import NSEC, RRSIG, skip_name
 
 BITMAPS_CACHED = 1024
+# A chain keeps at most this many sort keys in a list, where they can be searched ten times faster.
+SAMPLED_KEYS_MAX = 4096
 _OFFSET_BYTES = 4
 _KEY_END = b"\0\0"
 
@@ -33,10 +35,14 @@ def sort_key(name: bytes) -> bytes:
     labels = []
     offset = 0
     while length := name[offset]:
-        label = name[offset + 1 : offset + 1 + length]
-        labels.append(label.replace(b"\1", b"\1\2").replace(b"\0", b"\1\1"))
-        offset += 1 + length
-    return b"\0".join(reversed(labels))
+        start = offset + 1
+        offset = start + length
+        label = name[start:offset]
+        if 0 in label or 1 in label:
+            label = label.replace(b"\1", b"\1\2").replace(b"\0", b"\1\1")
+        labels.append(label)
+    labels.reverse()
+    return b"\0".join(labels)
 
 
 @lru_cache(maxsize=BITMAPS_CACHED)
@@ -110,15 +116,30 @@ class NsecChain:
         count = self._data[:_OFFSET_BYTES].cast("I")[0]
         self._offsets = self._data[_OFFSET_BYTES : _OFFSET_BYTES * (count + 2)].cast("I")
         self._indexes = range(count)
+        self._step = 1 + count // SAMPLED_KEYS_MAX
 
     def __iter__(self) -> Iterator[Nsec]:
         return map(self._record, self._indexes)
 
     def at_or_before(self, key: bytes) -> Nsec | None:
         """Return the record whose owner has this sort key, or else the closest one before it."""
+        count = self.count_up_to(key)
+        return self._record(count - 1) if count else None
+
+    def count_up_to(self, key: bytes) -> int:
+        """Count the records whose owners have this sort key, or an earlier one."""
+        samples = bisect_right(self._sampled_keys, key)
+        step = self._step
+        if step == 1 or not samples:
+            return samples
+        first = (samples - 1) * step + 1
+        end = min(samples * step, len(self._indexes))
         # No owner starts with the byte 0xFF, so this sorts directly after the entry with this key.
-        index = bisect_right(self._indexes, key + _KEY_END + b"\xff", key=self._entry)
-        return self._record(index - 1) if index else None
+        return bisect_right(self._indexes, key + _KEY_END + b"\xff", first, end, key=self._entry)
+
+    @cached_property
+    def _sampled_keys(self) -> list[bytes]:
+        return [self._entry(index).partition(_KEY_END)[0] for index in self._indexes[:: self._step]]
 
     def _entry(self, index: int) -> bytes:
         return self._data[self._offsets[index] : self._offsets[index + 1]].tobytes()

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from gslb.edge.dns.dnssec.nsec import Nsec, NsecChain, sort_key
 from gslb.edge.dns.dnssec.signatures import SignatureTable, rrset_digest, signature_id
-from gslb.edge.dns.wire import CDNSKEY, CDS, DNSKEY, NSEC, WILDCARD, RRset, name_text, suffixes
+from gslb.edge.dns.wire import CDNSKEY, CDS, DNSKEY, NSEC, WILDCARD, RRset, is_within, name_text
 from gslb.model.dnssec import DynamicSignatures, StaticSignatures, ZoneKeys
 
 KEY_TYPES = frozenset({DNSKEY, CDS, CDNSKEY})
@@ -79,6 +79,7 @@ class SignedZone:
         dynamic_table = SignatureTable(dynamic.signatures.table.data)
         self._key_set_tables = [(dynamic_table, key.dnskey) for key in keys.key_set_keys]
 
+        self._soa: tuple[RRset, RRset] | None = None  # without and with its signature
         self._signed_nsecs: dict[Nsec, RRset] = {}
         # By closest encloser, the NSEC record that denies its wildcard, or None if that exists.
         self._wildcard_denials: dict[bytes, Nsec | None] = {}
@@ -107,6 +108,12 @@ class SignedZone:
             raise MissingSignature(f"{name_text(rrset.owner)}, type {rrset.type}")
         return signed
 
+    def signed_soa(self, soa: RRset) -> RRset:
+        """Like `signed`, for the record that each negative answer needs."""
+        if self._soa is None or self._soa[0] is not soa:
+            self._soa = soa, self.signed(soa)
+        return self._soa[1]
+
     def signed_nsec(self, nsec: Nsec) -> RRset:
         """Return an NSEC record with its signature. Raises MissingSignature."""
         if nsec not in self._signed_nsecs:
@@ -123,6 +130,11 @@ class SignedZone:
         assert static is not None  # the chain starts at the origin
         dynamic = self._dynamic_chain.at_or_before(key)
         return dynamic if dynamic is not None and dynamic.key >= static.key else static
+
+    def position(self, name: bytes) -> tuple[int, int]:
+        """Return the place of a name in both chains. Names with the same one have the same `nsec`."""
+        key = sort_key(name)
+        return self._static_chain.count_up_to(key), self._dynamic_chain.count_up_to(key)
 
     def chain(self) -> Iterator[Nsec]:
         """Iterate over all NSEC records, in no particular order."""
@@ -165,5 +177,8 @@ class SignedZone:
 
 def _closest_encloser(name: bytes, nsec: Nsec) -> bytes:
     """Return the longest suffix of a name that exists, given the NSEC record at or before it."""
-    existing = {*suffixes(nsec.owner), *suffixes(nsec.next_name)}
-    return next(suffix for suffix in suffixes(name) if suffix in existing)
+    owner = nsec.owner
+    next_name = nsec.next_name
+    while not (is_within(owner, name) or is_within(next_name, name)):
+        name = name[1 + name[0] :]
+    return name

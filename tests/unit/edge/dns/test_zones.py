@@ -94,7 +94,6 @@ def test_a_name_of_many_labels_is_looked_up_like_a_short_one(tools):
     long = encode_name("x." * 100 + "a.example.")
     zone = zones.find(long)
     assert A in zone.node(long).rrsets
-    assert len(zone._possible_ancestors(long)) == 4  # the wildcard's depth, not the question's
 
 
 def test_the_zone_with_the_longest_name_is_found():
