@@ -44,7 +44,6 @@ from gslb.edge.dns.wire import (
     SOA,
     SRV,
     SVCB,
-    TC,
     TXT,
     YXDOMAIN,
     A,
@@ -565,6 +564,6 @@ def header(flags: int, parts: Sequence[Piece], variant: int) -> bytes:
     return heads(flags, *counts(parts))[variant]
 
 
-def header_flags(response: Response, *, truncated: bool = False) -> int:
-    """Return the header's AA and TC flags and the lower bits of the RCODE."""
-    return (AA if response.authoritative else 0) | (TC if truncated else 0) | response.rcode & 15
+def header_flags(response: Response) -> int:
+    """Return the header's AA flag and the lower bits of the RCODE."""
+    return (AA if response.authoritative else 0) | response.rcode & 15

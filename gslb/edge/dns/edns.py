@@ -9,9 +9,10 @@ from __future__ import annotations
 import hashlib
 import hmac
 import math
+import struct
 from typing import NamedTuple
 
-from gslb.edge.dns.wire import BADVERS, FORMERR, Query
+from gslb.edge.dns.wire import BADVERS, FORMERR, OPT, Query
 from gslb.errors import WireError
 
 PAYLOAD_BYTES = 1232  # the most we accept and send over UDP (DNS flag day 2020: it fits every path)
@@ -38,6 +39,15 @@ ADDRESS_BITS = {1: 32, 2: 128}  # address length by the address families of RFC 
 # for a cookie.
 OPT_BYTES_MAX = 63
 
+# The root as its owner, its type, the payload size, the extended RCODE, the version 0, the flags,
+# and the length of the options.
+_OPT_FIELDS = struct.Struct("!xHHBxHH")
+_OPTION_FIELDS = struct.Struct("!HH")  # code, length
+
+# The client subnet, the client cookie or b"", and whether NSID and keepalive are requested.
+Options = tuple["Subnet | None", bytes, bool, bool]
+NO_OPTIONS: Options = (None, b"", False, False)
+
 
 class Subnet(NamedTuple):
     """The content of a client subnet option (RFC 7871 §6).
@@ -56,13 +66,8 @@ class Subnet(NamedTuple):
 
     def option(self, scope: int) -> bytes:
         """Encode the option for the answer: the query's, with this `scope` (RFC 7871 §7.2.1)."""
-        return (
-            b"\0\x08"
-            + len(self.wire).to_bytes(2, "big")
-            + self.wire[:3]
-            + bytes((scope,))
-            + self.wire[4:]
-        )
+        wire = self.wire
+        return b"\0\x08\0%c%b%c%b" % (len(wire), wire[:3], scope, wire[4:])
 
 
 def parse_subnet(content: bytes) -> Subnet:
@@ -127,13 +132,10 @@ def parse_opt(query: Query) -> Edns | None:
     return Edns(max(payload, PAYLOAD_BYTES_MIN), ttl & DO, *parse_options(options))
 
 
-def parse_options(options: bytes) -> tuple[Subnet | None, bytes, bool, bool]:
+def parse_options(options: bytes) -> Options:
     """Parse the rdata of an OPT record.
 
     If an option occurs twice, the first one counts (RFC 7873 §5.2).
-
-    Returns:
-        The client subnet, the client cookie (or b""), and whether NSID and keepalive are requested.
 
     Raises:
         WireError: FORMERR for a malformed option.
@@ -143,11 +145,14 @@ def parse_options(options: bytes) -> tuple[Subnet | None, bytes, bool, bool]:
     nsid = False
     keepalive = False
     offset = 0
-    while offset < len(options):
-        end = offset + 4 + int.from_bytes(options[offset + 2 : offset + 4], "big")
-        if end > len(options) or len(options) - offset < 4:
+    size = len(options)
+    while offset < size:
+        if size - offset < 4:
             raise WireError("truncated EDNS option", FORMERR)
-        code = options[offset] << 8 | options[offset + 1]
+        code, length = _OPTION_FIELDS.unpack_from(options, offset)
+        end = offset + 4 + length
+        if end > size:
+            raise WireError("truncated EDNS option", FORMERR)
         content = options[offset + 4 : end]
         offset = end
         if code == SUBNET:
@@ -179,19 +184,12 @@ def opt_record(options: bytes = b"", flags: int = 0, extended_rcode: int = 0) ->
         flags: The DO bit, copied from the query (RFC 3225 §3).
         extended_rcode: The upper eight bits of the RCODE.
     """
-    return (
-        b"\0\0\x29"
-        + PAYLOAD_BYTES.to_bytes(2, "big")
-        + bytes((extended_rcode, 0))
-        + flags.to_bytes(2, "big")
-        + len(options).to_bytes(2, "big")
-        + options
-    )
+    return _OPT_FIELDS.pack(OPT, PAYLOAD_BYTES, extended_rcode, flags, len(options)) + options
 
 
 def encode_option(code: int, content: bytes) -> bytes:
     """Encode an option with this content."""
-    return code.to_bytes(2, "big") + len(content).to_bytes(2, "big") + content
+    return _OPTION_FIELDS.pack(code, len(content)) + content
 
 
 class Cookies:

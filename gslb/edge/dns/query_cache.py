@@ -5,6 +5,8 @@ class, OPT) select a `QueryShape`. Its name, in lower case, then selects an entr
 table. Shapes that get the same answers share a table, so a name is cached once, however many kinds
 of resolvers ask for it. Entries are small, so that all names of a large zone stay cached.
 
+A known shape also saves parsing a query whose name has no entry.
+
 Lower-casing is safe because it changes only the bytes 0x41 to 0x5A, and label lengths end at 0x3F.
 
 `_speedups.c` reads these objects, too, by the names of their attributes.
@@ -20,10 +22,13 @@ from gslb.edge.dns.counters import SCRATCH_CELL, QueryCounters
 from gslb.edge.dns.edns import Edns, opt_record
 from gslb.edge.dns.steered_answers import CachedAnswer, SteeredName
 from gslb.edge.dns.wire import (
+    AXFR,
+    CLASS_IN,
     CNAME,
     DNAME,
     HEADER_BYTES,
     HTTPS,
+    IXFR,
     MX,
     NS,
     NSEC,
@@ -74,9 +79,14 @@ class QueryShape:
         variant: The index into `CachedAnswer.heads`.
         options_bytes: The total length of the query's EDNS options.
         opt: The response's OPT record without options, or b"" if the query has no EDNS.
+        edns_flags: The DO bit.
+        udp_bytes_max: The size of the longest response that may be sent over UDP.
+        table: The table with `names`, or None if such queries are never cached.
     """
 
     __slots__ = (
+        "cls",
+        "edns_flags",
         "names",
         "opt",
         "opt_both",
@@ -84,11 +94,21 @@ class QueryShape:
         "opt_head",
         "opt_net",
         "options_bytes",
+        "table",
+        "type",
+        "udp_bytes_max",
         "variant",
     )
 
-    def __init__(self, query: Query, parsed: Edns | None, names: dict[bytes, Entry]) -> None:
-        self.names = names
+    def __init__(self, query: Query, parsed: Edns | None) -> None:
+        self.table: _Table | None = None
+        self.names: dict[bytes, Entry] = {}
+        self.type = query.type
+        self.cls = query.cls
+        self.edns_flags = parsed.flags if parsed is not None else 0
+        # Without EDNS, a response over UDP is limited to 512 bytes.
+        payload_bytes = parsed.payload_bytes if parsed is not None else edns.PAYLOAD_BYTES_MIN
+        self.udp_bytes_max = min(payload_bytes, edns.PAYLOAD_BYTES)
         self.variant = variant_of(query.flags, edns=parsed is not None)
         self.options_bytes = len(query.opt[2]) if query.opt is not None else 0
         self.opt = opt_record(flags=parsed.flags) if parsed is not None else b""
@@ -102,7 +122,7 @@ class QueryShape:
 
 
 class _Table:
-    """The entries for one type, class, DO bit and size of UDP packets.
+    """The entries for one type, DO bit and size of UDP packets.
 
     Attributes:
         dependent: The names whose answers may depend on other names, with their sizes in bytes.
@@ -127,37 +147,43 @@ class QueryCache:
     def __init__(self, counters: QueryCounters) -> None:
         self.shapes: dict[bytes, QueryShape] = {}
         self.entries = 0
-        self._tables: dict[tuple[int, int, int, int], _Table] = {}
+        self._tables: dict[tuple[int, int, int], _Table] = {}
         self._size_bytes = 0
         self._counters = counters
 
-    def add(
-        self, wire: bytes, query: Query, parsed: Edns | None, answer: CachedAnswer | SteeredName
-    ) -> None:
-        """Cache the answer to a query, unless the query is unusual.
+    def shape_of(self, wire: bytes, query: Query, parsed: Edns | None) -> QueryShape:
+        """Return the shape of a query, and cache it unless the query is unusual."""
+        if not _is_usual(wire, query):
+            return QueryShape(query, parsed)
+        end = HEADER_BYTES + len(query.name) - 1
+        key = wire[2:HEADER_BYTES] + wire[end : end + 17]
+        if key in self.shapes:
+            return self.shapes[key]
+
+        if self._size_bytes >= CACHE_BYTES_MAX:
+            self._evict()
+        # The tables stay, so a client that varies its EDNS fields doesn't evict any answer.
+        if len(self.shapes) >= SHAPES_MAX:
+            self._counters.evicted(len(self.shapes))
+            self.shapes.clear()
+        shape = self.shapes[key] = QueryShape(query, parsed)
+        shape.table = self._table_for(shape)
+        shape.names = shape.table.names
+        return shape
+
+    def add(self, shape: QueryShape, name: bytes, answer: CachedAnswer | SteeredName) -> None:
+        """Cache the answer for a name in wire form, unless the shape is unusual.
 
         The fast path never truncates, so every possible answer must fit into a UDP packet.
         """
-        if not _is_usual(wire, query):
+        name = name[:-1]
+        # The name may be cached already: the shape is new, or the query has NSID.
+        if shape.table is None or name in shape.names:
             return
         if self._size_bytes >= CACHE_BYTES_MAX:
-            self._counters.evicted(self.entries)
-            self.clear()
-
-        table = self._table_for(query, parsed)
-        name = query.name[:-1]
-        end = HEADER_BYTES + len(name)
-        key = wire[2:HEADER_BYTES] + wire[end : end + 17]
-        if key not in self.shapes:
-            # The tables stay, so a client that varies its EDNS fields doesn't evict any answer.
-            if len(self.shapes) >= SHAPES_MAX:
-                self._counters.evicted(len(self.shapes))
-                self.shapes.clear()
-            self.shapes[key] = QueryShape(query, parsed, table.names)
-
-        # The name may be cached already: the shape is new, or the query has NSID.
-        if name not in table.names:
-            self._add_entry(table, name, answer)
+            self._evict()
+        else:
+            self._add_entry(shape.table, name, answer)
 
     def forget(self, names: AbstractSet[bytes]) -> None:
         """Drop the answers that may depend on these names, or show the serial of their zone."""
@@ -190,11 +216,12 @@ class QueryCache:
         self.entries = 0
         self._size_bytes = 0
 
-    def _table_for(self, query: Query, parsed: Edns | None) -> _Table:
-        if parsed is None:
-            key = query.type, query.cls, 0, edns.PAYLOAD_BYTES_MIN
-        else:
-            key = query.type, query.cls, parsed.flags, min(parsed.payload_bytes, edns.PAYLOAD_BYTES)
+    def _evict(self) -> None:
+        self._counters.evicted(self.entries)
+        self.clear()
+
+    def _table_for(self, shape: QueryShape) -> _Table:
+        key = shape.type, shape.edns_flags, shape.udp_bytes_max
         if key not in self._tables:
             self._tables[key] = _Table()
             self._size_bytes += _TABLE_BYTES
@@ -220,14 +247,16 @@ def _size_bytes(name: bytes, entry: Entry) -> int:
 
 
 def _is_usual(wire: bytes, query: Query) -> bool:
-    """Whether a query has no record but OPT and no rare flag, and the fast path finds its name.
+    """Whether a query asks an ordinary question, and has no record but OPT and no rare flag.
 
-    The fast path takes the first zero byte for the end of the name. That is wrong for a name with a
-    zero inside a label.
+    The fast path must also find its name. It takes the first zero byte for the end, which is wrong
+    for a name with a zero inside a label.
     """
     return (
         wire[4:11] == b"\0\1\0\0\0\0\0"
         and wire[11] == query.opts
+        and query.cls == CLASS_IN
+        and query.type not in {AXFR, IXFR}
         and not query.flags & ~_CACHEABLE_FLAGS
         and 0 not in query.name[:-1]
     )

@@ -9,8 +9,8 @@ listed from the fastest to the slowest:
    too. `_speedups.c` does the same in C, and must be changed together with it.
 2. Steered (gslb.edge.dns.steered_answers). The client's class has no answer for this Status yet.
    The steering engine decides once for all clients of the class.
-3. Slow. The query is parsed and looked up in the zones. Its answer is cached if the name is
-   configured.
+3. Slow (gslb.edge.dns.lookups). The name is looked up in the zones. Its answer is cached if the name
+   is configured. The query is parsed in full only if its shape is new or unusual.
 
 The key of every cached answer includes the question and the DO bit (RFC 3225), and for a steered
 name the client's class. No steered answer is sent after its decision has expired: `respond` checks
@@ -26,9 +26,18 @@ from collections.abc import Set as AbstractSet
 
 from gslb.common.telemetry import Cells, Counters
 from gslb.edge.dns import edns
-from gslb.edge.dns.answers import Response, fit, header, header_flags, pieces, resolve, variant_of
+from gslb.edge.dns.answers import fit, header, variant_of
 from gslb.edge.dns.counters import QueryCounters
-from gslb.edge.dns.edns import Cookies, Edns, encode_option, opt_record, parse_opt, parse_options
+from gslb.edge.dns.edns import (
+    NO_OPTIONS,
+    Cookies,
+    Options,
+    encode_option,
+    opt_record,
+    parse_opt,
+    parse_options,
+)
+from gslb.edge.dns.lookups import Found, Lookups
 from gslb.edge.dns.query_cache import NET_24, Entry, QueryCache, QueryShape, StaticAnswer
 from gslb.edge.dns.steered_answers import CachedAnswer, SteeredAnswers, SteeredName
 from gslb.edge.dns.wire import (
@@ -40,6 +49,7 @@ from gslb.edge.dns.wire import (
     NOERROR,
     NOTIMP,
     OPCODE_MASK,
+    TC,
     Query,
     error_response,
     is_update,
@@ -125,6 +135,7 @@ class Responder:
 
         self._steered_answers = SteeredAnswers(world, locator, counters)
         self._load_plan(world.plan)
+        self._lookups = Lookups(self._zones, self._steered_answers, self._node_id)
         self._zones.use_signatures(world)
         self._zones.update(world.status.updates)
         self._zones.set_external_addresses(world.status.aliases)
@@ -184,10 +195,13 @@ class Responder:
         ):
             self._forget(self._zones.update(world.status.updates))
         if world.status.aliases is not previous.status.aliases or not same_plan:
+            if world.status.aliases != previous.status.aliases:
+                self._lookups.clear()
             self._forget(self._zones.set_external_addresses(world.status.aliases))
         if changed := self._zones.set_claims(world.status.claims):
             self._cache.forget_only(changed | self._depend_on_claims)
             self._depend_on_claims.clear()
+            self._lookups.clear()
 
         self._world = world
 
@@ -204,8 +218,9 @@ class Responder:
         return bool(changes.names)
 
     def _reset_caches(self, world: World, locator: Locator) -> None:
-        """Empty all caches together, since the query cache refers to steered names."""
+        """Empty all caches together, since the others refer to steered names."""
         self._steered_answers = SteeredAnswers(world, locator, self._counters)
+        self._lookups = Lookups(self._zones, self._steered_answers, self._node_id)
         self._cache.clear()
 
     def settle(self, transport: str, received: int) -> None:
@@ -281,13 +296,15 @@ class Responder:
         end = wire.find(0, 12)
         try:
             shape = self._shapes[wire[2:12] + wire[end : end + 17]]
-            entry = shape.names[wire[12:end].lower()]
         except KeyError:
             return self._respond_slowly(wire, source, transport, now)
+        entry = shape.names.get(wire[12:end].lower())
+        if entry is None:
+            return self._respond_slowly(wire, source, transport, now, shape, end)
 
         if shape.options_bytes:
             return self._with_options(shape, entry, wire, end, source, now) or self._respond_slowly(
-                wire, source, transport, now
+                wire, source, transport, now, shape, end
             )
 
         # The query has no EDNS options, so only its source address can select the answer.
@@ -404,8 +421,16 @@ class Responder:
 
     # The slow path
 
-    def _respond_slowly(self, wire: bytes, source: str, transport: str, now: float) -> bytes | None:
-        """Parse any packet in full, and answer it."""
+    def _respond_slowly(
+        self,
+        wire: bytes,
+        source: str,
+        transport: str,
+        now: float,
+        shape: QueryShape | None = None,
+        end: int = 0,
+    ) -> bytes | None:
+        """Answer any packet. It may match a `shape`, if its name ends with the zero at `end`."""
         counters = self.counters
         counters.count_slow_path()
 
@@ -422,6 +447,26 @@ class Responder:
                 return error_response(wire, FORMERR)
             self._steered_answers.prepare()
 
+        if self._steered_answers.is_full:
+            self._reset_caches(self._world, self._steered_answers.locator)
+        elif shape is not None:
+            # The shape says all but the name and the options. If either is malformed, parsing the
+            # whole packet finds the right error.
+            try:
+                options = NO_OPTIONS
+                if shape.options_bytes:
+                    if len(wire) != end + 16 + shape.options_bytes:
+                        raise WireError("the options have another length", FORMERR)
+                    options = parse_options(wire[end + 16 :])
+                name = wire[12 : end + 1].lower()
+                found = self._lookups.find(name, shape.type, shape.cls, shape.edns_flags != 0)
+            except WireError:
+                pass
+            else:
+                return self._build_response(
+                    wire, shape, name, options, found, source, transport, now
+                )
+
         # Parse the packet. Updates, signed queries and zone transfers are relayed, not answered.
         try:
             query = parse_query(wire)
@@ -437,58 +482,66 @@ class Responder:
             counters.answered(error.rcode)
             return _refuse(wire, query, error.rcode)
 
-        # Look the name up in the zones. If it is steered, choose the addresses for this client.
-        dnssec = parsed is not None and bool(parsed.flags & edns.DO)
-        response = resolve(
-            self._zones, query.name, query.type, query.cls, self._node_id, dnssec=dnssec
-        )
-        counters.answered(response.rcode)
-        if self._steered_answers.is_full:
-            self._reset_caches(self._world, self._steered_answers.locator)
-        steered = self._steered_answers.find(response, query.name, dnssec=dnssec)
-        scope = 0
-        if steered is None:
-            answer = CachedAnswer(response, pieces(response, query.name))
-        else:
-            subnet = parsed.subnet if parsed is not None else None
-            answer, scope = self._steered_answers.by_client(steered, subnet, source, now)
-            self._cells[answer.cell] += 1
-            answer = answer.with_proofs(response)
+        shape = self._cache.shape_of(wire, query, parsed)
+        options = parsed[2:] if parsed is not None else NO_OPTIONS
+        found = self._lookups.find(query.name, query.type, query.cls, shape.edns_flags != 0)
+        return self._build_response(wire, shape, query.name, options, found, source, transport, now)
 
-        # Without EDNS, a response over UDP is limited to 512 bytes.
-        opt = b""
-        udp_max = edns.PAYLOAD_BYTES_MIN
-        if parsed is not None:
-            opt = self._encode_opt(parsed, response, scope, source, transport)
-            udp_max = min(parsed.payload_bytes, edns.PAYLOAD_BYTES)
+    def _build_response(
+        self,
+        wire: bytes,
+        shape: QueryShape,
+        name: bytes,
+        options: Options,
+        found: Found,
+        source: str,
+        transport: str,
+        now: float,
+    ) -> bytes:
+        """Complete the result of a lookup for one client, count it, and cache it."""
+        flags, ede, entry, proofs, is_cacheable = found
+        self.counters.answered(flags & 15)
+        question_end = HEADER_BYTES + len(name) + 4
+
+        # If the name is steered, choose the addresses for this client.
+        scope = 0
+        if isinstance(entry, SteeredName):
+            answer, scope = self._steered_answers.by_client(entry, options[0], source, now)
+            self._cells[answer.cell] += 1
+            if proofs is not None:
+                answer = proofs.after(answer)
+        else:
+            answer = entry
+
+        opt = shape.opt
+        if opt and (options is not NO_OPTIONS or ede is not None):
+            opt = self._encode_opt(shape, options, ede, scope, source, transport)
 
         # The fast path never truncates, so cache the name only if every possible answer fits.
         # Names that aren't configured are never cached, or random ones could fill the cache.
-        used_bytes = HEADER_BYTES + len(query.question)
-        longest = steered.longest if steered is not None else len(answer.tail)
-        if (
-            response.exists
-            and response.rcode == NOERROR
-            and not response.proofs
-            and used_bytes + longest + edns.OPT_BYTES_MAX <= udp_max
-        ):
-            self._cache.add(wire, query, parsed, steered or answer)
-            self._track_claims(query.name, steered)
+        if is_cacheable:
+            longest = entry.longest if isinstance(entry, SteeredName) else len(answer.tail)
+            if question_end + longest + edns.OPT_BYTES_MAX <= shape.udp_bytes_max:
+                self._cache.add(shape, name, entry)
+                self._track_claims(name, entry)
 
-        room = (TCP_BYTES_MAX if transport == "tcp" else udp_max) - used_bytes - len(opt)
-        variant = variant_of(query.flags, edns=parsed is not None)
-        if len(answer.tail) <= room:
-            return wire[:2] + answer.heads[variant] + query.question + answer.tail + opt
+        head = answer.heads[shape.variant]
+        tail = answer.tail
+        room = (
+            (TCP_BYTES_MAX if transport == "tcp" else shape.udp_bytes_max) - question_end - len(opt)
+        )
+        if len(tail) > room:
+            # The answer is too long. Drop record sets from its end until it fits.
+            parts, truncated = fit(answer.parts, room)
+            if truncated:
+                self.counters.truncated()
+            head = header(flags | TC if truncated else flags, parts, shape.variant)
+            tail = b"".join(part for _, _, part in parts)
+        return b"".join((wire[:2], head, wire[HEADER_BYTES:question_end], tail, opt))
 
-        # The answer is too long. Drop record sets from its end until it fits.
-        parts, truncated = fit(answer.parts, room)
-        if truncated:
-            counters.truncated()
-        head = header(header_flags(response, truncated=truncated), parts, variant)
-        return wire[:2] + head + query.question + b"".join(part for _, _, part in parts) + opt
-
-    def _track_claims(self, name: bytes, steered: SteeredName | None) -> None:
-        if steered and steered.service.takes_claims and name not in self._zones.claims:
+    def _track_claims(self, name: bytes, entry: object) -> None:
+        is_steered_by_claims = isinstance(entry, SteeredName) and entry.service.takes_claims
+        if is_steered_by_claims and name not in self._zones.claims:
             self._depend_on_claims.add(name)
 
     def _is_unsigned_transfer(self, query: Query) -> bool:
@@ -524,19 +577,26 @@ class Responder:
         return error_response(wire, rcode, opt)
 
     def _encode_opt(
-        self, parsed: Edns, response: Response, scope: int, source: str, transport: str
+        self,
+        shape: QueryShape,
+        requested: Options,
+        ede: int | None,
+        scope: int,
+        source: str,
+        transport: str,
     ) -> bytes:
         """Encode the OPT record of a response, with the options that the query requests."""
-        options = parsed.subnet.option(scope) if parsed.subnet is not None else b""
-        if parsed.cookie:
-            options += self.cookies.option(parsed.cookie, source)
-        if parsed.nsid and self._node_id:
+        subnet, cookie, nsid, keepalive = requested
+        options = subnet.option(scope) if subnet is not None else b""
+        if cookie:
+            options += self.cookies.option(cookie, source)
+        if nsid and self._node_id:
             options += encode_option(edns.NSID, self._node_id)
-        if parsed.keepalive and transport == "tcp":
+        if keepalive and transport == "tcp":
             options += _KEEPALIVE
-        if response.ede is not None:
-            options += encode_option(edns.EDE, response.ede.to_bytes(2, "big"))
-        return opt_record(options, parsed.flags)
+        if ede is not None:
+            options += encode_option(edns.EDE, ede.to_bytes(2, "big"))
+        return opt_record(options, shape.edns_flags)
 
     def _expire(self) -> None:
         """Drop all steered answers, which the engine decides again."""
@@ -547,6 +607,7 @@ class Responder:
         """Drop cached answers that may depend on these names, or show the serial of their zone."""
         if names:
             self._cache.forget(names)
+            self._lookups.clear()
 
 
 def _refuse(wire: bytes, query: Query, rcode: int) -> bytes:

@@ -17,7 +17,7 @@ A private client subnet may be ignored in favour of the resolver's address (see
 `Locator.ignored_scope`). Its answer differs between resolvers, so none is ever cached under its key.
 The fast paths, in Python and in C, therefore find nothing, and need no test of their own.
 
-Only `gslb.edge.dns.responder` uses this module.
+Only the responder and its caches use this module.
 """
 
 from __future__ import annotations
@@ -35,7 +35,6 @@ from gslb.edge.dns.answers import (
     AUTHORITY_SECTION,
     Piece,
     Response,
-    counts,
     header_flags,
     heads,
     pieces,
@@ -43,7 +42,7 @@ from gslb.edge.dns.answers import (
 from gslb.edge.dns.counters import SCRATCH_CELL
 from gslb.edge.dns.edns import Subnet
 from gslb.edge.dns.steered_signatures import dnssec_bytes_max, with_signatures
-from gslb.edge.dns.wire import CNAME, SERVFAIL, RRset, pack_address
+from gslb.edge.dns.wire import CNAME, RECORD_FIELDS, SERVFAIL, RRset, pack_address
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.model import Client, Decision, Region, World
 from gslb.steering.engine import (
@@ -87,6 +86,7 @@ _STAND_IN = 1 << 41
 _WILDCARD_NAME = b"\1*\0"
 # What precedes the data of a record: a pointer to its owner, its type, class, TTL and length.
 _RECORD_HEADER_BYTES = 12
+_SUCCESS = Response()  # for the flags of its header
 
 # These two save an allocation for each query. `_BYTE_STRINGS[n]` is `bytes((n,))`, and looking up a
 # class method such as `int.from_bytes` creates an object each time.
@@ -111,15 +111,9 @@ def _encode_uncompressed(authority: Iterable[RRset]) -> list[Piece]:
     """Encode records with uncompressed names, so that they can follow a question of any length."""
     parts = []
     for rrset in authority:
-        head = (
-            rrset.owner
-            + rrset.type.to_bytes(2, "big")
-            + rrset.cls.to_bytes(2, "big")
-            + rrset.ttl_s.to_bytes(4, "big")
-        )
         for rdata in rrset.rdatas:
-            record = head + len(rdata).to_bytes(2, "big") + rdata
-            parts.append((AUTHORITY_SECTION, 1, record))
+            fields = RECORD_FIELDS.pack(rrset.type, rrset.cls, rrset.ttl_s, len(rdata))
+            parts.append((AUTHORITY_SECTION, 1, rrset.owner + fields + rdata))
         if rrset.rrsigs:
             parts += _encode_uncompressed([rrset.rrsig_set()])
     return parts
@@ -158,22 +152,39 @@ class CachedAnswer:
         hashed: bool = False,
     ) -> None:
         """`parts` are the encoded record sets of `response`."""
-        self.heads = heads(header_flags(response), *counts(parts))
+        counts = [0, 0, 0]
+        wires = []
+        for section, records, wire in parts:
+            counts[section] += records
+            wires.append(wire)
+        self.heads = heads(header_flags(response), *counts)
         self.parts = tuple(parts)
-        self.tail = b"".join(wire for _, _, wire in parts)
+        self.tail = b"".join(wires)
         self.cell = cell
         self.hashed = hashed
 
-    def with_proofs(self, response: Response) -> CachedAnswer:
-        """Return this answer for a steered name, followed by `response.proofs`."""
-        if not response.proofs or not self.parts:  # without parts, it is SERVFAIL
-            return self
-        proofs = dict(response.proofs)
-        section, _, _ = self.parts[-1]
-        # A negative answer already has an NSEC record of its name, with fewer types.
-        if section == AUTHORITY_SECTION and response.signed_owner is not None:
-            proofs.pop(response.signed_owner.name, None)
-        return CachedAnswer(response, [*self.parts, *_encode_uncompressed(proofs.values())])
+
+class Proofs:
+    """The encoded `Response.proofs` of a steered name, which follow each of its answers."""
+
+    __slots__ = ("_after_denial", "parts")
+
+    def __init__(self, response: Response) -> None:
+        self.parts: list[Piece] = []
+        self._after_denial: list[Piece] = []
+        for owner, rrset in response.proofs.items():
+            parts = _encode_uncompressed([rrset])
+            self.parts += parts
+            # A negative answer already has an NSEC record of its name, with fewer types.
+            if response.signed_owner is None or owner != response.signed_owner.name:
+                self._after_denial += parts
+
+    def after(self, answer: CachedAnswer) -> CachedAnswer:
+        """Return an answer of the steered name, followed by the proofs."""
+        if not answer.parts:  # it is SERVFAIL
+            return answer
+        proofs = self._after_denial if answer.parts[-1][0] == AUTHORITY_SECTION else self.parts
+        return CachedAnswer(_SUCCESS, [*answer.parts, *proofs])
 
 
 class SteeredName:
@@ -268,7 +279,7 @@ class SteeredName:
 class SteeredAnswers:
     """Finds the answer for a client of a steered name, and caches it.
 
-    The responder first calls `find` to get the `SteeredName` for a question. Then it calls
+    `find` returns the `SteeredName` for a question. With that, the responder calls
     `by_source`, `by_ipv4_subnet` or `by_client`, depending on the client subnet in the query. These
     methods run the steering engine only if no answer is cached for the client's class.
 

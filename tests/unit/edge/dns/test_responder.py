@@ -250,7 +250,7 @@ def test_names_under_a_wildcard_are_not_remembered(small, tools):
         tools.ask(small.responder, f"n{number}.wild.example.com")
         tools.ask(small.responder, f"{'n' * (number % 60 + 1)}{number}.steer.example.com")
         tools.ask(small.responder, f"n{number}.example.com")
-    assert len(small.responder._shapes) == 0
+    assert not any(shape.names for shape in small.responder._shapes.values())
     assert len(small.responder._steered_answers._steered) < 80  # one for each length of a name
 
 
