@@ -2,7 +2,7 @@
 
 That cache holds only configured names, because there is no end to the others. But the others have
 few different answers. All names that a wildcard covers get the same bytes after the question if
-they are equally long, and so do all names below a delegation. Between two NXDOMAIN answers, only a
+they are equally long, and so do all names below a delegation. Between two negative answers, only a
 compression pointer to the zone's name differs. In a signed zone, the names must also have the same
 NSEC record.
 
@@ -14,7 +14,7 @@ chain of CNAME records.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Hashable, Iterable
 
 from gslb.edge.dns.answers import (
     AUTHORITY_SECTION,
@@ -27,9 +27,11 @@ from gslb.edge.dns.answers import (
     resolve_in,
     split_at_origin,
 )
+from gslb.edge.dns.counters import SCRATCH_CELL
+from gslb.edge.dns.dnssec.signed_zone import SignedZone
 from gslb.edge.dns.steered_answers import CachedAnswer, Proofs, SteeredAnswers, SteeredName
 from gslb.edge.dns.wire import (
-    AA,
+    ANY,
     AXFR,
     CLASS_IN,
     IXFR,
@@ -41,21 +43,27 @@ from gslb.edge.dns.wire import (
     WILDCARD,
     is_within,
 )
-from gslb.edge.dns.zones import Zones
+from gslb.edge.dns.zones import Match, Zones
 
 # The limit on the memory of shared answers. It is enough for 3,000 signed NXDOMAIN answers.
 SHARED_BYTES_MAX = 4 << 20
 # The memory of a shared answer besides its records.
 _SHARED_BYTES = 900
+# The matches whose shared answers are negative, and fit a question of any length.
+_NEGATIVE_RCODES = {"none": NXDOMAIN, "exact": NOERROR}
+# The answers for these types don't come from the records of a name.
+_SYNTHESIZED_TYPES = frozenset({ANY, NSEC, RRSIG})
 
 
-class _NameErrorTemplate:
-    """An NXDOMAIN answer without its pointers to `origin`, which belong between the `segments`."""
+class _NegativeTemplate:
+    """A negative answer without its pointers to `origin`, which belong between the `segments`."""
 
-    __slots__ = ("heads", "origin", "segments", "sets")
+    __slots__ = ("flags", "heads", "is_cacheable", "origin", "segments", "sets")
 
     def __init__(self, response: Response, answer: CachedAnswer) -> None:
         """`answer` is `response`, encoded for any one question."""
+        self.flags = header_flags(response)
+        self.is_cacheable = _is_cacheable(response)
         self.heads = answer.heads
         self.origin = response.authority[0].owner
         self.sets = tuple((records, len(wire)) for _, records, wire in answer.parts)
@@ -66,12 +74,13 @@ class _NameErrorTemplate:
             self.segments += others
 
 
-class NameErrorAnswer:
-    """An NXDOMAIN answer for one question. Its attributes are those of a `CachedAnswer`."""
+class NegativeAnswer:
+    """A negative answer for one question. Its attributes are those of a `CachedAnswer`."""
 
     __slots__ = ("_template", "heads", "tail")
+    cell = SCRATCH_CELL
 
-    def __init__(self, template: _NameErrorTemplate, name: bytes) -> None:
+    def __init__(self, template: _NegativeTemplate, name: bytes) -> None:
         self._template = template
         self.heads = template.heads
         self.tail = pointer_to(template.origin, name).join(template.segments)
@@ -93,7 +102,7 @@ class NameErrorAnswer:
 #   - the answer, or the steered name that has one for each client
 #   - what has to follow each answer of the steered name, if anything
 #   - whether the query cache may have it
-Found = tuple[int, int | None, CachedAnswer | NameErrorAnswer | SteeredName, Proofs | None, bool]
+Found = tuple[int, int | None, CachedAnswer | NegativeAnswer | SteeredName, Proofs | None, bool]
 
 
 class Lookups:
@@ -104,7 +113,7 @@ class Lookups:
         self._steered_answers = steered_answers
         self._node_id = node_id
         # For each group of names, the suffixes of those that don't share its answer, and the answer.
-        self._shared: dict[Hashable, tuple[tuple[bytes, ...], Found | _NameErrorTemplate]] = {}
+        self._shared: dict[Hashable, tuple[tuple[bytes, ...], Found | _NegativeTemplate]] = {}
         self._size_bytes = 0
 
     def clear(self) -> None:
@@ -131,36 +140,34 @@ class Lookups:
         if name in zones.claims:
             pass
         elif how == "none":
-            key = (owner, signed.position(name)) if signed else (zone.origin, dnssec)
-        elif how == "wildcard" and not RRSIG <= kind <= NSEC:
-            key = match, kind, len(name), dnssec, signed and signed.position(name)
+            key = (owner, signed.position(name)) if signed else (how, zone, dnssec)
+        elif how == "exact":
+            if not signed and kind not in _SYNTHESIZED_TYPES and zone.lacks(name, kind):
+                key = how, zone, dnssec
+        elif how == "wildcard":
+            if not RRSIG <= kind <= NSEC:
+                key = owner, kind, len(name), dnssec, signed and signed.position(name)
         elif how == "delegation" and zone.get(name) is None:
-            key = match, len(name), dnssec
+            key = owner, len(name), dnssec
 
         shared = self._shared.get(key)
         if shared is not None and not name.endswith(shared[0]):
             found = shared[1]
-            if isinstance(found, tuple):
-                return found
-            return AA | NXDOMAIN, None, NameErrorAnswer(found, name), None, False
+            if isinstance(found, _NegativeTemplate):
+                return found.flags, None, NegativeAnswer(found, name), None, found.is_cacheable
+            return found
 
         response = resolve_in(zones, zone, name, match, kind, dnssec=dnssec)
         found = self._encode(response, name, dnssec=dnssec)
         if key is not None and shared is None:
-            others = [*_other_names(response, name)]
-            if signed and how != "delegation":
-                # The names at and below these two exist for a validator, or have other wildcards.
-                nsec = signed.nsec(name)
-                others += (nsec.owner, nsec.next_name)
-            encloser = owner[len(WILDCARD) :] if how == "wildcard" else owner
-            excluded = _branches(encloser, others)
+            excluded = _exceptions(name, match, signed, response)
             if not name.endswith(excluded):
-                self._share(key, excluded, response, found, is_any_length=how == "none")
+                self._share(key, match, excluded, response, found)
         return found
 
     def _encode(self, response: Response, name: bytes, *, dnssec: bool) -> Found:
         flags = header_flags(response)
-        is_cacheable = response.exists and response.rcode == NOERROR and not response.proofs
+        is_cacheable = _is_cacheable(response)
         steered = self._steered_answers.find(response, name, dnssec=dnssec)
         if steered is None:
             answer = CachedAnswer(response, pieces(response, name))
@@ -170,22 +177,21 @@ class Lookups:
     def _share(
         self,
         key: Hashable,
+        match: Match,
         excluded: tuple[bytes, ...],
         response: Response,
         found: Found,
-        *,
-        is_any_length: bool,
     ) -> None:
         """Keep an answer for the other names of its group. At the limit, start again with none."""
         _, _, answer, proofs, _ = found
-        shared: Found | _NameErrorTemplate = found
+        shared: Found | _NegativeTemplate = found
         size_bytes = _SHARED_BYTES + sum(map(len, excluded))
-        if is_any_length:
-            # A signature may be missing, or the NSEC chain may still have the name.
-            if response.rcode != NXDOMAIN or response.answer:
+        if match[0] in _NEGATIVE_RCODES:
+            # A signature may be missing, or the NSEC chain may have a wildcard for the name.
+            if response.rcode != _NEGATIVE_RCODES[match[0]] or response.answer:
                 return
             assert isinstance(answer, CachedAnswer)
-            shared = _NameErrorTemplate(response, answer)
+            shared = _NegativeTemplate(response, answer)
             size_bytes += len(answer.tail)
         elif isinstance(answer, CachedAnswer):
             size_bytes += _pieces_bytes(answer.parts) + len(answer.tail)
@@ -198,27 +204,39 @@ class Lookups:
         self._shared[key] = excluded, shared
 
 
+def _is_cacheable(response: Response) -> bool:
+    return response.exists and response.rcode == NOERROR and not response.proofs
+
+
 def _pieces_bytes(parts: Iterable[Piece]) -> int:
     return sum(100 + len(wire) for _, _, wire in parts)
 
 
-def _other_names(response: Response, name: bytes) -> Iterator[bytes]:
-    """Yield the names in a response that may be compressed, except `name` as an answer's owner."""
+def _exceptions(
+    name: bytes, match: Match, signed: SignedZone | None, response: Response
+) -> tuple[bytes, ...]:
+    """Return the suffixes of those names in the group of `name` that need another response."""
+    others = []
     for rrsets in (response.answer, response.authority, response.additional):
         for rrset in rrsets:
             if rrset.owner != name or rrsets is not response.answer:
-                yield rrset.owner
+                others.append(rrset.owner)
             if rrset.type in PLAIN_NAMES:
-                yield from map(bytes.lower, rrset.rdatas)
+                others += map(bytes.lower, rrset.rdatas)
 
+    how, owner = match
+    if signed and how != "delegation":
+        # For a validator, these two names and their ancestors exist, even if only as copies.
+        nsec = signed.nsec(name)
+        others += (nsec.owner, nsec.next_name)
 
-def _branches(ancestor: bytes, names: Iterable[bytes]) -> tuple[bytes, ...]:
-    """Return the children of `ancestor` that are among `names`, or above one of them."""
+    # The group has the encloser in common. One more label in common makes an exception.
+    encloser = owner[len(WILDCARD) :] if how == "wildcard" else owner
     children = set()
-    for name in names:
-        if name != ancestor and is_within(name, ancestor):
-            child = name
-            while len(child) - 1 - child[0] > len(ancestor):
-                child = child[1 + child[0] :]
+    for other in others:
+        if other != encloser and is_within(other, encloser):
+            child = other
+            while (parent := child[1 + child[0] :]) != encloser:
+                child = parent
             children.add(child)
     return tuple(children)

@@ -450,22 +450,10 @@ class Responder:
         if self._steered_answers.is_full:
             self._reset_caches(self._world, self._steered_answers.locator)
         elif shape is not None:
-            # The shape says all but the name and the options. If either is malformed, parsing the
-            # whole packet finds the right error.
             try:
-                options = NO_OPTIONS
-                if shape.options_bytes:
-                    if len(wire) != end + 16 + shape.options_bytes:
-                        raise WireError("the options have another length", FORMERR)
-                    options = parse_options(wire[end + 16 :])
-                name = wire[12 : end + 1].lower()
-                found = self._lookups.find(name, shape.type, shape.cls, shape.edns_flags != 0)
+                return self._respond_by_shape(shape, wire, end, source, transport, now)
             except WireError:
-                pass
-            else:
-                return self._build_response(
-                    wire, shape, name, options, found, source, transport, now
-                )
+                pass  # parsing the whole packet finds the right error
 
         # Parse the packet. Updates, signed queries and zone transfers are relayed, not answered.
         try:
@@ -486,6 +474,38 @@ class Responder:
         options = parsed[2:] if parsed is not None else NO_OPTIONS
         found = self._lookups.find(query.name, query.type, query.cls, shape.edns_flags != 0)
         return self._build_response(wire, shape, query.name, options, found, source, transport, now)
+
+    def _respond_by_shape(
+        self, shape: QueryShape, wire: bytes, end: int, source: str, transport: str, now: float
+    ) -> bytes:
+        """Answer a query without parsing what its shape says, which is all but its name and options.
+
+        Raises:
+            WireError: These are malformed.
+        """
+        name = wire[12 : end + 1].lower()
+        found = self._lookups.find(name, shape.type, shape.cls, shape.edns_flags != 0)
+        if not shape.options_bytes:
+            return self._build_response(
+                wire, shape, name, NO_OPTIONS, found, source, transport, now
+            )
+
+        # The fast path is quicker at options, and is enough for an answer that needs nothing else.
+        flags, ede, entry, proofs, is_cacheable = found
+        if (
+            ede is None
+            and proofs is None
+            and not is_cacheable
+            and _always_fits(entry, shape, end + 5)
+        ):
+            if response := self._with_options(shape, entry, wire, end, source, now):
+                self.counters.answered(flags & 15)
+                return response
+
+        if len(wire) != end + 16 + shape.options_bytes:
+            raise WireError("the options have another length", FORMERR)
+        options = parse_options(wire[end + 16 :])
+        return self._build_response(wire, shape, name, options, found, source, transport, now)
 
     def _build_response(
         self,
@@ -517,12 +537,10 @@ class Responder:
         if opt and (options is not NO_OPTIONS or ede is not None):
             opt = self._encode_opt(shape, options, ede, scope, source, transport)
 
-        # The fast path never truncates, so cache the name only if every possible answer fits.
         # Names that aren't configured are never cached, or random ones could fill the cache.
-        if is_cacheable:
-            longest = entry.longest if isinstance(entry, SteeredName) else len(answer.tail)
-            if question_end + longest + edns.OPT_BYTES_MAX <= shape.udp_bytes_max:
-                self._cache.add(shape, name, entry)
+        if is_cacheable and _always_fits(entry, shape, question_end):
+            self._cache.add(shape, name, entry)
+            if isinstance(entry, SteeredName):
                 self._track_claims(name, entry)
 
         head = answer.heads[shape.variant]
@@ -539,9 +557,8 @@ class Responder:
             tail = b"".join(part for _, _, part in parts)
         return b"".join((wire[:2], head, wire[HEADER_BYTES:question_end], tail, opt))
 
-    def _track_claims(self, name: bytes, entry: object) -> None:
-        is_steered_by_claims = isinstance(entry, SteeredName) and entry.service.takes_claims
-        if is_steered_by_claims and name not in self._zones.claims:
+    def _track_claims(self, name: bytes, steered: SteeredName) -> None:
+        if steered.service.takes_claims and name not in self._zones.claims:
             self._depend_on_claims.add(name)
 
     def _is_unsigned_transfer(self, query: Query) -> bool:
@@ -608,6 +625,12 @@ class Responder:
         if names:
             self._cache.forget(names)
             self._lookups.clear()
+
+
+def _always_fits(entry: Entry, shape: QueryShape, question_end: int) -> bool:
+    """Whether every possible answer fits into a UDP packet. The fast path never truncates."""
+    longest = entry.longest if isinstance(entry, SteeredName) else len(entry.tail)
+    return question_end + longest + edns.OPT_BYTES_MAX <= shape.udp_bytes_max
 
 
 def _refuse(wire: bytes, query: Query, rcode: int) -> bytes:

@@ -288,6 +288,7 @@ class SteeredAnswers:
     Attributes:
         locator: Finds the class of a client.
         clients: The number of cached clients, which is limited to CLIENTS_MAX.
+        is_full: Whether there is no room for another steered name.
         valid_until: The earliest time at which any cached answer expires.
         cache_misses_left: How many more answers may be built that aren't cached. It is infinite
             except during a flood.
@@ -296,6 +297,7 @@ class SteeredAnswers:
     def __init__(self, world: World, locator: Locator, counters: Counters) -> None:
         self.locator = locator
         self.clients = 0
+        self.is_full = False
         self.valid_until = math.inf
         self.cache_misses_left = math.inf
         self._world = world
@@ -307,11 +309,6 @@ class SteeredAnswers:
         # Recent client subnets, as (steered name, address, family).
         self._recent_subnets = deque[tuple[SteeredName, int, int]](maxlen=SUBNETS_MAX)
         self._subnets_to_record = SUBNETS_MAX
-
-    @property
-    def is_full(self) -> bool:
-        """Whether there is no room for another steered name."""
-        return len(self._steered) >= STEERED_MAX
 
     @property
     def records_subnets(self) -> bool:
@@ -379,6 +376,7 @@ class SteeredAnswers:
         if steered is None:
             steered = self._steered[key] = SteeredName(response, name, self._siblings.get(steering))
             self._siblings.setdefault(steering, steered)
+            self.is_full = len(self._steered) >= STEERED_MAX
         return steered
 
     def by_client(

@@ -17,7 +17,7 @@ from array import array
 from collections.abc import Collection, Iterator, Mapping
 from zlib import crc32
 
-from gslb.edge.dns.wire import ALIAS, DNAME, NS, RRset
+from gslb.edge.dns.wire import ALIAS, RRset
 
 MAGIC = b"gslbzon2"
 _HAS_CUTS = 1  # flag: the zone has delegations or DNAMEs
@@ -101,20 +101,20 @@ class ZoneImage:
         if magic != MAGIC or slots & (slots - 1) or end > len(data):
             raise ValueError("not a zone image of this version")
         self.has_cuts = bool(self._flags & _HAS_CUTS)
-        self._mask = slots - 1
+        self._mask = 2 * slots - 1  # for indexes into the table, which has two for each slot
         self._table: memoryview[int] = self._data[_HEADER.size : end].cast("I")
 
     def find(self, name: bytes) -> int:
         """Return the offset after the name in its node, or 0 if the name doesn't exist."""
         table = self._table
-        mask = self._mask
         name_hash = crc32(name)
-        slot = name_hash & mask
-        while start := table[2 * slot + 1]:
-            end: int = start + len(name)
-            if table[2 * slot] == name_hash and self._data[start:end] == name:
-                return end
-            slot = (slot + 1) & mask
+        index = 2 * name_hash & self._mask
+        while start := table[index + 1]:
+            if table[index] == name_hash:
+                end: int = start + len(name)
+                if self._data[start:end] == name:
+                    return end
+            index = index + 2 & self._mask
         return 0
 
     def __contains__(self, name: bytes) -> bool:
@@ -141,22 +141,19 @@ class ZoneImage:
             rrsets[kind] = RRset(name, kind, ttl_s, tuple(rdatas))
         return rrsets
 
-    def cut_type(self, offset: int) -> int:
-        """Return NS or else DNAME if the node that `find` has found has such a set, or else 0."""
+    def types_at(self, offset: int) -> list[int]:
+        """Return the types of the record sets at a result of `find`, without decoding them."""
         data = self._data
-        cut = 0
+        kinds = []
         sets = data[offset]
         offset += 1
         while sets:
             kind, _, records = _SET.unpack_from(data, offset)
-            if kind == NS:
-                return NS
-            if kind == DNAME:
-                cut = DNAME
+            kinds.append(kind)
             sets -= 1
             if sets:
                 offset = self._skip_records(offset + _SET.size, records)
-        return cut
+        return kinds
 
     def _skip_records(self, offset: int, records: int) -> int:
         data = self._data
@@ -179,7 +176,7 @@ class ZoneImage:
     def types(self) -> Iterator[tuple[bytes, frozenset[int]]]:
         """Iterate over all names that have records, with the types of these records."""
         data = self._data
-        offset = _HEADER.size + 8 * (self._mask + 1)
+        offset = _HEADER.size + self._table.nbytes
         for _ in range(self.names):
             start = offset
             while data[offset]:

@@ -238,11 +238,12 @@ class CompiledZone:
         image = self._image
         for ancestor in reversed(path):
             if offset := image.find(ancestor):
-                cut_type = cuts and image.cut_type(offset)
-                if cut_type == NS:
-                    return "delegation", ancestor
-                if cut_type and ancestor != name:
-                    return "dname", ancestor
+                if cuts:
+                    types = image.types_at(offset)
+                    if NS in types:
+                        return "delegation", ancestor
+                    if DNAME in types and ancestor != name:
+                        return "dname", ancestor
             elif ancestor not in self._service_names:
                 break
             encloser = ancestor
@@ -265,6 +266,14 @@ class CompiledZone:
             return exact
         how, owner = self.match(name, cuts=False)
         return None if how == "none" else self.get(owner) or EMPTY
+
+    def lacks(self, name: bytes, kind: int) -> bool:
+        """Whether a name has only configured records, and none that could answer for this type."""
+        offset = self._image.find(name)
+        if not offset or name == self.origin or name in self.services or name in self.updates.names:
+            return False
+        types = self._image.types_at(offset)
+        return kind not in types and CNAME not in types and ALIAS not in types
 
     def _is_configured(self, name: bytes) -> bool:
         return name in self._image or name in self._service_names
