@@ -257,7 +257,7 @@ _ALL = (
     Metric(
         "gslb_dns_slow_path_total",
         "counter",
-        "DNS queries that needed full parsing: no cached answer matched.",
+        "DNS queries that needed a lookup in the zones: no cached answer matched.",
     ),
     Metric(
         "gslb_dns_dropped_total", "counter", "DNS packets without an answer.", ("reason",), DROPS

@@ -10,6 +10,9 @@ So the answer is built for the first name of such a group, and the other names s
 exception is a name that has a longer suffix in common with a name in the answer, such as
 `a.b.example` for `*.example CNAME b.example`. That changes the compression, and can change the
 chain of CNAME records.
+
+The configured names of an unsigned zone that lack the queried type are such a group, too. That
+speeds up the first query for AAAA or HTTPS at each of them.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from gslb.edge.dns.answers import (
     Piece,
     Response,
     header_flags,
+    heads,
     pieces,
     pointer_to,
     resolve,
@@ -28,6 +32,7 @@ from gslb.edge.dns.answers import (
     split_at_origin,
 )
 from gslb.edge.dns.counters import SCRATCH_CELL
+from gslb.edge.dns.dnssec.nsec import name_bytes
 from gslb.edge.dns.dnssec.signed_zone import SignedZone
 from gslb.edge.dns.steered_answers import CachedAnswer, Proofs, SteeredAnswers, SteeredName
 from gslb.edge.dns.wire import (
@@ -49,29 +54,33 @@ from gslb.edge.dns.zones import Match, Zones
 SHARED_BYTES_MAX = 4 << 20
 # The memory of a shared answer besides its records.
 _SHARED_BYTES = 900
-# The matches whose shared answers are negative, and fit a question of any length.
-_NEGATIVE_RCODES = {"none": NXDOMAIN, "exact": NOERROR}
+_ANY_POINTER = bytes(2)
 # The answers for these types don't come from the records of a name.
-_SYNTHESIZED_TYPES = frozenset({ANY, NSEC, RRSIG})
+_CHAIN_TYPES = frozenset({NSEC, RRSIG})
+_SYNTHESIZED_TYPES = _CHAIN_TYPES | {ANY}
 
 
 class _NegativeTemplate:
-    """A negative answer without its pointers to `origin`, which belong between the `segments`."""
+    """A negative answer without its pointers to `origin`, which belong between the `segments`.
+
+    Attributes:
+        sets: For each record set, the number of its records and their size.
+    """
 
     __slots__ = ("flags", "heads", "is_cacheable", "origin", "segments", "sets")
 
-    def __init__(self, response: Response, answer: CachedAnswer) -> None:
-        """`answer` is `response`, encoded for any one question."""
-        self.flags = header_flags(response)
-        self.is_cacheable = _is_cacheable(response)
-        self.heads = answer.heads
+    def __init__(self, response: Response) -> None:
         self.origin = response.authority[0].owner
-        self.sets = tuple((records, len(wire)) for _, records, wire in answer.parts)
         self.segments = [b""]
+        self.sets = []
         for rrset in response.authority:
-            labels, *others = split_at_origin(rrset, self.origin)
-            self.segments[-1] += labels
-            self.segments += others
+            segments = split_at_origin(rrset, self.origin)
+            self.segments[-1] += segments[0]
+            self.segments += segments[1:]
+            self.sets.append((len(segments) - 1, len(_ANY_POINTER.join(segments))))
+        self.flags = header_flags(response)
+        self.heads = heads(self.flags, 0, len(self.segments) - 1, 0)
+        self.is_cacheable = _is_cacheable(response)
 
 
 class NegativeAnswer:
@@ -95,6 +104,7 @@ class NegativeAnswer:
         return parts
 
 
+Answer = CachedAnswer | NegativeAnswer
 # The result of a lookup. It is a plain tuple because one is created for each query in a flood.
 #
 #   - the `header_flags`, which include the RCODE
@@ -102,7 +112,7 @@ class NegativeAnswer:
 #   - the answer, or the steered name that has one for each client
 #   - what has to follow each answer of the steered name, if anything
 #   - whether the query cache may have it
-Found = tuple[int, int | None, CachedAnswer | NegativeAnswer | SteeredName, Proofs | None, bool]
+Found = tuple[int, int | None, Answer | SteeredName, Proofs | None, bool]
 
 
 class Lookups:
@@ -112,7 +122,7 @@ class Lookups:
         self._zones = zones
         self._steered_answers = steered_answers
         self._node_id = node_id
-        # For each group of names, the suffixes of those that don't share its answer, and the answer.
+        # For each group of names, the suffixes of its exceptions, and the answer for the others.
         self._shared: dict[Hashable, tuple[tuple[bytes, ...], Found | _NegativeTemplate]] = {}
         self._size_bytes = 0
 
@@ -122,11 +132,11 @@ class Lookups:
         self._size_bytes = 0
 
     # This runs for each query in a flood of random names, and is dense on purpose.
-    def find(self, name: bytes, kind: int, cls: int, dnssec: bool) -> Found:  # noqa: FBT001
+    def find(self, name: bytes, kind: int, cls: int, dnssec: bool) -> Found:
         """Answer a question. The arguments are those of `resolve`.
 
         Raises:
-            WireError: `name` is malformed, although it ends with a zero.
+            WireError: The labels of `name`, which must end with a zero, are malformed.
         """
         zones = self._zones
         zone, path = zones.find_with_path(name)
@@ -134,6 +144,7 @@ class Lookups:
             response = resolve(zones, name, kind, cls, self._node_id, dnssec=dnssec)
             return self._encode(response, name, dnssec=dnssec)
 
+        # The key of a group has everything that its answer depends on.
         match = how, owner = zone.match(name, path)
         signed = zone.signed if dnssec else None
         key: Hashable = None
@@ -144,26 +155,27 @@ class Lookups:
         elif how == "exact":
             if not signed and kind not in _SYNTHESIZED_TYPES and zone.lacks(name, kind):
                 key = how, zone, dnssec
-        elif how == "wildcard":
-            if not RRSIG <= kind <= NSEC:
-                key = owner, kind, len(name), dnssec, signed and signed.position(name)
+        elif how == "wildcard" and kind not in _CHAIN_TYPES:
+            key = owner, kind, len(name), dnssec, signed and signed.position(name)
         elif how == "delegation" and zone.get(name) is None:
             key = owner, len(name), dnssec
 
-        shared = self._shared.get(key)
-        if shared is not None and not name.endswith(shared[0]):
-            found = shared[1]
-            if isinstance(found, _NegativeTemplate):
-                return found.flags, None, NegativeAnswer(found, name), None, found.is_cacheable
-            return found
+        group = self._shared.get(key)
+        if group is not None and not name.endswith(group[0]):
+            shared = group[1]
+        else:
+            response = resolve_in(zones, zone, name, match, kind, dnssec=dnssec)
+            if key is None or group is not None:
+                shared = self._encode(response, name, dnssec=dnssec)
+            elif how in {"none", "exact"}:
+                shared = self._share_negative(key, name, match, response, dnssec=dnssec)
+            else:
+                shared = self._encode(response, name, dnssec=dnssec)
+                self._share(key, name, _exceptions(name, match, signed, response), shared)
 
-        response = resolve_in(zones, zone, name, match, kind, dnssec=dnssec)
-        found = self._encode(response, name, dnssec=dnssec)
-        if key is not None and shared is None:
-            excluded = _exceptions(name, match, signed, response)
-            if not name.endswith(excluded):
-                self._share(key, match, excluded, response, found)
-        return found
+        if isinstance(shared, _NegativeTemplate):
+            return shared.flags, None, NegativeAnswer(shared, name), None, shared.is_cacheable
+        return shared
 
     def _encode(self, response: Response, name: bytes, *, dnssec: bool) -> Found:
         flags = header_flags(response)
@@ -174,48 +186,59 @@ class Lookups:
             return flags, response.ede, answer, None, is_cacheable
         return flags, None, steered, Proofs(response) if response.proofs else None, is_cacheable
 
+    def _share_negative(
+        self, key: Hashable, name: bytes, match: Match, response: Response, *, dnssec: bool
+    ) -> Found | _NegativeTemplate:
+        """Encode and share the response for a name that doesn't exist, or that has no data."""
+        how, encloser = match
+        # A signature may be missing, or the NSEC chain may have a wildcard for the name.
+        if response.rcode != (NXDOMAIN if how == "none" else NOERROR) or response.answer:
+            return self._encode(response, name, dnssec=dnssec)
+
+        exceptions: tuple[bytes, ...] = ()
+        if len(response.authority) > 1:
+            covering = response.authority[1]
+            (rdata,) = covering.rdatas
+            exceptions = _children(encloser, (covering.owner, rdata[: name_bytes(rdata)]))
+        template = _NegativeTemplate(response)
+        self._share(key, name, exceptions, template)
+        return template
+
     def _share(
         self,
         key: Hashable,
-        match: Match,
-        excluded: tuple[bytes, ...],
-        response: Response,
-        found: Found,
+        name: bytes,
+        exceptions: tuple[bytes, ...],
+        shared: Found | _NegativeTemplate,
     ) -> None:
-        """Keep an answer for the other names of its group. At the limit, start again with none."""
-        _, _, answer, proofs, _ = found
-        shared: Found | _NegativeTemplate = found
-        size_bytes = _SHARED_BYTES + sum(map(len, excluded))
-        if match[0] in _NEGATIVE_RCODES:
-            # A signature may be missing, or the NSEC chain may have a wildcard for the name.
-            if response.rcode != _NEGATIVE_RCODES[match[0]] or response.answer:
-                return
-            assert isinstance(answer, CachedAnswer)
-            shared = _NegativeTemplate(response, answer)
-            size_bytes += len(answer.tail)
-        elif isinstance(answer, CachedAnswer):
-            size_bytes += _pieces_bytes(answer.parts) + len(answer.tail)
-        elif proofs is not None:
-            size_bytes += _pieces_bytes(proofs.parts)
-
+        """Keep the answer to `name` for its group. At the limit, start again with no answers."""
+        if name.endswith(exceptions):
+            return
+        size_bytes = _SHARED_BYTES + sum(map(len, exceptions)) + _records_bytes(shared)
         if self._size_bytes + size_bytes > SHARED_BYTES_MAX:
             self.clear()
         self._size_bytes += size_bytes
-        self._shared[key] = excluded, shared
+        self._shared[key] = exceptions, shared
 
 
 def _is_cacheable(response: Response) -> bool:
     return response.exists and response.rcode == NOERROR and not response.proofs
 
 
-def _pieces_bytes(parts: Iterable[Piece]) -> int:
-    return sum(100 + len(wire) for _, _, wire in parts)
+def _records_bytes(shared: Found | _NegativeTemplate) -> int:
+    """Estimate the memory of the records of a shared answer."""
+    if isinstance(shared, _NegativeTemplate):
+        return sum(map(len, shared.segments)) + 100 * len(shared.sets)
+    _, _, answer, proofs, _ = shared
+    if not isinstance(answer, SteeredName):
+        return 2 * len(answer.tail) + 100 * len(answer.parts)
+    return proofs.size_bytes + 100 * len(proofs.parts) if proofs is not None else 0
 
 
 def _exceptions(
     name: bytes, match: Match, signed: SignedZone | None, response: Response
 ) -> tuple[bytes, ...]:
-    """Return the suffixes of those names in the group of `name` that need another response."""
+    """Return the suffixes of the exceptions among the names of a wildcard or a delegation."""
     others = []
     for rrsets in (response.answer, response.authority, response.additional):
         for rrset in rrsets:
@@ -225,18 +248,22 @@ def _exceptions(
                 others += map(bytes.lower, rrset.rdatas)
 
     how, owner = match
-    if signed and how != "delegation":
+    if how == "delegation":
+        return _children(owner, others)
+    if signed is not None:
         # For a validator, these two names and their ancestors exist, even if only as copies.
         nsec = signed.nsec(name)
         others += (nsec.owner, nsec.next_name)
+    return _children(owner[len(WILDCARD) :], others)
 
-    # The group has the encloser in common. One more label in common makes an exception.
-    encloser = owner[len(WILDCARD) :] if how == "wildcard" else owner
+
+def _children(parent: bytes, names: Iterable[bytes]) -> tuple[bytes, ...]:
+    """Return the children of `parent` that are among `names`, or are above one of them."""
     children = set()
-    for other in others:
-        if other != encloser and is_within(other, encloser):
-            child = other
-            while (parent := child[1 + child[0] :]) != encloser:
-                child = parent
+    for name in names:
+        if name != parent and is_within(name, parent):
+            child = name
+            while (ancestor := child[1 + child[0] :]) != parent:
+                child = ancestor
             children.add(child)
     return tuple(children)

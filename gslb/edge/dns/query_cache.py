@@ -20,7 +20,8 @@ from gslb.edge.dns import edns
 from gslb.edge.dns.answers import variant_of
 from gslb.edge.dns.counters import SCRATCH_CELL, QueryCounters
 from gslb.edge.dns.edns import Edns, opt_record
-from gslb.edge.dns.steered_answers import CachedAnswer, SteeredName
+from gslb.edge.dns.lookups import Answer
+from gslb.edge.dns.steered_answers import SteeredName
 from gslb.edge.dns.wire import (
     AXFR,
     CLASS_IN,
@@ -63,7 +64,7 @@ class StaticAnswer:
     __slots__ = ("heads", "tail")
     cell = SCRATCH_CELL
 
-    def __init__(self, answer: CachedAnswer) -> None:
+    def __init__(self, answer: Answer) -> None:
         self.heads = answer.heads
         self.tail = answer.tail
 
@@ -171,19 +172,34 @@ class QueryCache:
         shape.names = shape.table.names
         return shape
 
-    def add(self, shape: QueryShape, name: bytes, answer: CachedAnswer | SteeredName) -> None:
+    def add(self, shape: QueryShape, name: bytes, answer: Answer | SteeredName) -> None:
         """Cache the answer for a name in wire form, unless the shape is unusual.
 
         The fast path never truncates, so every possible answer must fit into a UDP packet.
         """
+        table = shape.table
         name = name[:-1]
         # The name may be cached already: the shape is new, or the query has NSID.
-        if shape.table is None or name in shape.names:
+        if table is None or name in table.names:
             return
         if self._size_bytes >= CACHE_BYTES_MAX:
             self._evict()
+            return
+
+        entry: Entry
+        if isinstance(answer, SteeredName):
+            entry = answer
+            is_dependent = bool(answer.response.answer)  # a chain of CNAME records
         else:
-            self._add_entry(shape.table, name, answer)
+            entry = StaticAnswer(answer)
+            is_dependent = answer.tail[2:4] in _DEPENDENT_TYPES
+
+        table.names[name] = entry
+        size_bytes = _size_bytes(name, entry)
+        self.entries += 1
+        self._size_bytes += size_bytes
+        if is_dependent:
+            table.dependent[name] = size_bytes
 
     def forget(self, names: AbstractSet[bytes]) -> None:
         """Drop the answers that may depend on these names, or show the serial of their zone."""
@@ -226,20 +242,6 @@ class QueryCache:
             self._tables[key] = _Table()
             self._size_bytes += _TABLE_BYTES
         return self._tables[key]
-
-    def _add_entry(self, table: _Table, name: bytes, answer: CachedAnswer | SteeredName) -> None:
-        if isinstance(answer, SteeredName):
-            table.names[name] = answer
-            is_dependent = bool(answer.response.answer)  # a chain of CNAME records
-        else:
-            table.names[name] = StaticAnswer(answer)
-            is_dependent = answer.tail[2:4] in _DEPENDENT_TYPES
-
-        size_bytes = _size_bytes(name, table.names[name])
-        self.entries += 1
-        self._size_bytes += size_bytes
-        if is_dependent:
-            table.dependent[name] = size_bytes
 
 
 def _size_bytes(name: bytes, entry: Entry) -> int:

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from collections.abc import Set as AbstractSet
 
 from gslb.common.telemetry import Cells, Counters
@@ -37,9 +37,9 @@ from gslb.edge.dns.edns import (
     parse_opt,
     parse_options,
 )
-from gslb.edge.dns.lookups import Found, Lookups
+from gslb.edge.dns.lookups import Answer, Found, Lookups
 from gslb.edge.dns.query_cache import NET_24, Entry, QueryCache, QueryShape, StaticAnswer
-from gslb.edge.dns.steered_answers import CachedAnswer, SteeredAnswers, SteeredName
+from gslb.edge.dns.steered_answers import CachedAnswer, Proofs, SteeredAnswers, SteeredName
 from gslb.edge.dns.wire import (
     AXFR,
     CLASS_IN,
@@ -61,6 +61,7 @@ from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zones import Zones
 from gslb.errors import WireError
 from gslb.model import Plan, World
+from gslb.model.zones import NAME_BYTES_MAX
 from gslb.steering.geo.locate import Locator
 
 NODE_ID_BYTES_MAX = 64
@@ -75,6 +76,7 @@ _COOKIE_8 = b"\0\x0a\0\x08"
 _COOKIE_24 = b"\0\x0a\0\x18"
 _BYTE = tuple(bytes((number,)) for number in range(256))
 _KEEPALIVE = encode_option(edns.KEEPALIVE, int(10 * edns.IDLE_TIMEOUT_S).to_bytes(2, "big"))
+_NAME_END_MAX = HEADER_BYTES + NAME_BYTES_MAX
 _NO_BLOCK = (None, b"")
 
 
@@ -323,12 +325,20 @@ class Responder:
             (wire[:2], answer.heads[shape.variant], wire[12 : end + 5], answer.tail, shape.opt)
         )
 
-    def _with_options(
-        self, shape: QueryShape, entry: Entry, wire: bytes, end: int, source: str, now: float
+    def _with_options(  # noqa: PLR0912 - inlined for speed
+        self,
+        shape: QueryShape,
+        entry: Entry | Answer,
+        wire: bytes,
+        end: int,
+        source: str,
+        now: float,
+        proofs: Proofs | None = None,
     ) -> bytes | None:
         """Answer a query with EDNS options, or return None if it needs the slow path.
 
-        The common options, an IPv4 /24 and a cookie, are recognized without a loop.
+        The common options, an IPv4 /24 and a cookie, are recognized without a loop. Only the slow
+        path passes `proofs`.
         """
         # The options begin after the name's final zero (1 byte), the type and class (4), and the
         # fixed part of the OPT record (11). The slow path handles a packet of the wrong length.
@@ -358,26 +368,28 @@ class Responder:
         ):
             cookie, net = wire[offset + 4 : offset + 12], wire[offset + 20 :]
         elif remaining:
-            return self._with_uncommon_options(shape, entry, wire, end, source, now)
+            return self._with_uncommon_options(shape, entry, wire, end, source, now, proofs)
 
         # Select the answer. The subnet matters only for a steered name; otherwise its scope is 0.
         scope = b"\0"
-        answer: StaticAnswer | CachedAnswer
+        answer: StaticAnswer | Answer
         if not isinstance(entry, SteeredName):
             answer = entry
-        elif not net:
-            rotation = entry.ready.get(entry.keys.get(source))
+        else:
+            key: Hashable
+            if net:
+                key, scope = entry.blocks.get(net[:2], _NO_BLOCK)
+            else:
+                key = entry.keys.get(source)
+            rotation = entry.ready.get(key)
             if rotation is not None:
                 answer = next(rotation)
+            elif net:
+                answer, scope = self._steered_answers.by_ipv4_subnet(entry, net, source, now)
             else:
                 answer = self._steered_answers.by_source(entry, source, now)
-        else:
-            class_id, scope = entry.blocks.get(net[:2], _NO_BLOCK)
-            rotation = entry.ready.get(class_id)
-            if rotation is not None:
-                answer = next(rotation)
-            else:
-                answer, scope = self._steered_answers.by_ipv4_subnet(entry, net, source, now)
+            if proofs is not None:
+                answer = proofs.after(answer)
         self._cells[answer.cell] += 1
 
         # Build the response, with an OPT record that echoes the options of the query.
@@ -390,7 +402,14 @@ class Responder:
         return b"".join((wire[:2], head, question, answer.tail, shape.opt_both, scope, net, option))
 
     def _with_uncommon_options(
-        self, shape: QueryShape, entry: Entry, wire: bytes, end: int, source: str, now: float
+        self,
+        shape: QueryShape,
+        entry: Entry | Answer,
+        wire: bytes,
+        end: int,
+        source: str,
+        now: float,
+        proofs: Proofs | None,
     ) -> bytes | None:
         """Answer a query with any other client subnet or cookie, or with ignored options."""
         try:
@@ -403,9 +422,11 @@ class Responder:
             return None
 
         scope = 0
-        answer: StaticAnswer | CachedAnswer
+        answer: StaticAnswer | Answer
         if isinstance(entry, SteeredName):
             answer, scope = self._steered_answers.by_client(entry, subnet, source, now)
+            if proofs is not None:
+                answer = proofs.after(answer)
         else:
             answer = entry
 
@@ -449,7 +470,7 @@ class Responder:
 
         if self._steered_answers.is_full:
             self._reset_caches(self._world, self._steered_answers.locator)
-        elif shape is not None:
+        elif shape is not None and end < _NAME_END_MAX:
             try:
                 return self._respond_by_shape(shape, wire, end, source, transport, now)
             except WireError:
@@ -492,13 +513,10 @@ class Responder:
 
         # The fast path is quicker at options, and is enough for an answer that needs nothing else.
         flags, ede, entry, proofs, is_cacheable = found
-        if (
-            ede is None
-            and proofs is None
-            and not is_cacheable
-            and _always_fits(entry, shape, end + 5)
-        ):
-            if response := self._with_options(shape, entry, wire, end, source, now):
+        other_bytes = end + 5 + (proofs.size_bytes if proofs is not None else 0)
+        if ede is None and not is_cacheable and _always_fits(entry, shape, other_bytes):
+            response = self._with_options(shape, entry, wire, end, source, now, proofs)
+            if response is not None:
                 self.counters.answered(flags & 15)
                 return response
 
@@ -525,6 +543,7 @@ class Responder:
 
         # If the name is steered, choose the addresses for this client.
         scope = 0
+        answer: Answer
         if isinstance(entry, SteeredName):
             answer, scope = self._steered_answers.by_client(entry, options[0], source, now)
             self._cells[answer.cell] += 1
@@ -627,10 +646,10 @@ class Responder:
             self._lookups.clear()
 
 
-def _always_fits(entry: Entry, shape: QueryShape, question_end: int) -> bool:
+def _always_fits(entry: Answer | SteeredName, shape: QueryShape, other_bytes: int) -> bool:
     """Whether every possible answer fits into a UDP packet. The fast path never truncates."""
     longest = entry.longest if isinstance(entry, SteeredName) else len(entry.tail)
-    return question_end + longest + edns.OPT_BYTES_MAX <= shape.udp_bytes_max
+    return other_bytes + longest + edns.OPT_BYTES_MAX <= shape.udp_bytes_max
 
 
 def _refuse(wire: bytes, query: Query, rcode: int) -> bytes:

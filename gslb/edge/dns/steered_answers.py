@@ -167,7 +167,7 @@ class CachedAnswer:
 class Proofs:
     """The encoded `Response.proofs` of a steered name, which follow each of its answers."""
 
-    __slots__ = ("_after_denial", "parts")
+    __slots__ = ("_after_denial", "parts", "size_bytes")
 
     def __init__(self, response: Response) -> None:
         self.parts: list[Piece] = []
@@ -178,13 +178,14 @@ class Proofs:
             # A negative answer already has an NSEC record of its name, with fewer types.
             if response.signed_owner is None or owner != response.signed_owner.name:
                 self._after_denial += parts
+        self.size_bytes = sum(len(wire) for _, _, wire in self.parts)
 
     def after(self, answer: CachedAnswer) -> CachedAnswer:
         """Return an answer of the steered name, followed by the proofs."""
         if not answer.parts:  # it is SERVFAIL
             return answer
         proofs = self._after_denial if answer.parts[-1][0] == AUTHORITY_SECTION else self.parts
-        return CachedAnswer(_SUCCESS, [*answer.parts, *proofs])
+        return CachedAnswer(_SUCCESS, [*answer.parts, *proofs], cell=answer.cell)
 
 
 class SteeredName:

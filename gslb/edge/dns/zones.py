@@ -536,13 +536,11 @@ class Zones:
     def find_with_path(self, name: bytes) -> tuple[CompiledZone | None, list[bytes]]:
         """Like `find`, and also return the `path` for `CompiledZone.match`.
 
-        This visits all labels that aren't those of a zone, so it also validates a QNAME.
+        This visits all labels that aren't those of a zone, so it also checks those of a QNAME.
 
         Raises:
-            WireError: The bytes, which must end with a zero, are not a name.
+            WireError: The bytes, which must end with a zero, are not a sequence of labels.
         """
-        if len(name) > NAME_BYTES_MAX:
-            raise WireError("the name is too long", FORMERR)
         by_origin = self.by_origin
         path: list[bytes] = []
         while name not in by_origin:

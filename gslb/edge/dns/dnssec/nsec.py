@@ -17,7 +17,7 @@ from functools import cached_property, lru_cache
 from itertools import accumulate
 from typing import NamedTuple
 
-from gslb.edge.dns.wire import NSEC, RRSIG, skip_name
+from gslb.edge.dns.wire import NSEC, RRSIG
 
 BITMAPS_CACHED = 1024
 # A chain keeps at most this many sort keys in a list, where they can be searched ten times faster.
@@ -43,6 +43,14 @@ def sort_key(name: bytes) -> bytes:
         labels.append(label)
     labels.reverse()
     return b"\0".join(labels)
+
+
+def name_bytes(data: bytes) -> int:
+    """Return the length of the name with which our own, uncompressed `data` begins."""
+    offset = 0
+    while length := data[offset]:
+        offset += 1 + length
+    return offset + 1
 
 
 @lru_cache(maxsize=BITMAPS_CACHED)
@@ -90,11 +98,11 @@ class Nsec(NamedTuple):
 
     @property
     def next_name(self) -> bytes:
-        return self.rdata[: skip_name(self.rdata, 0)]
+        return self.rdata[: name_bytes(self.rdata)]
 
     @property
     def types(self) -> frozenset[int]:
-        return _decode_bitmap(self.rdata[skip_name(self.rdata, 0) :])
+        return _decode_bitmap(self.rdata[name_bytes(self.rdata) :])
 
     def with_types(self, types: AbstractSet[int]) -> Nsec:
         return Nsec.of(self.owner, self.next_name, types)
@@ -146,5 +154,5 @@ class NsecChain:
 
     def _record(self, index: int) -> Nsec:
         key, _, record = self._entry(index).partition(_KEY_END)
-        owner_end = skip_name(record, 0)
+        owner_end = name_bytes(record)
         return Nsec(key, record[:owner_end], record[owner_end:])

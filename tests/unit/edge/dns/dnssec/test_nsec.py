@@ -1,5 +1,7 @@
 """dnspython is the reference for the order of names and for type bit maps."""
 
+from unittest.mock import patch
+
 import dns.name
 import dns.rdata
 from hypothesis import given
@@ -11,9 +13,10 @@ LABELS = st.lists(st.sampled_from(b"\0\1\2*a\xff"), min_size=1, max_size=3).map(
 NAMES = st.lists(LABELS, max_size=3).map(lambda labels: dns.name.Name([*labels, b"com", b""]))
 
 
-@given(st.sets(NAMES), NAMES)
-def test_a_chain_is_in_canonical_order_and_finds_the_predecessor(owners, name):
-    chain = NsecChain(pack_chain(Nsec.of(owner.to_wire(), b"\0", set()) for owner in owners))
+@given(st.sets(NAMES), NAMES, st.sampled_from([1, 2, 3, 4096]))
+def test_a_chain_is_in_canonical_order_and_finds_the_predecessor(owners, name, samples):
+    with patch("gslb.edge.dns.dnssec.nsec.SAMPLED_KEYS_MAX", samples):
+        chain = NsecChain(pack_chain(Nsec.of(owner.to_wire(), b"\0", set()) for owner in owners))
     assert [nsec.owner for nsec in chain] == [owner.to_wire() for owner in sorted(owners)]
 
     found = chain.at_or_before(sort_key(name.to_wire()))
