@@ -197,8 +197,6 @@ class Responder:
         ):
             self._forget(self._zones.update(world.status.updates))
         if world.status.aliases is not previous.status.aliases or not same_plan:
-            if world.status.aliases != previous.status.aliases:
-                self._lookups.clear()
             self._forget(self._zones.set_external_addresses(world.status.aliases))
         if changed := self._zones.set_claims(world.status.claims):
             self._cache.forget_only(changed | self._depend_on_claims)

@@ -93,7 +93,7 @@ def test_a_shared_answer_is_the_one_that_is_built_from_scratch(request, fixture)
     else:
         set_status(edge, updates=updates)
 
-    prefixes = ("a", "B", "c", "d", "dd", "*", "a.a", "b.a", "d.d", "a.b", "c.b", "a.c", "\\001b")
+    prefixes = ("a", "B", "c", "d", "aa", "*", "a.a", "b.a", "d.d", "a.b", "c.b", "a.c", "\\001b")
     names = [f"{prefix}.{parent}".rstrip(".") for prefix, parent in product(prefixes, PARENTS)]
     kinds = (A, AAAA, CNAME, MX, DS, NSEC, ANY)
     queries = [query(*fields) for fields in product(names, kinds, STYLES)]
