@@ -25,6 +25,7 @@ APPS = Service("*.apps.example.com", REGIONS, (Failover(),), takes_claims=True)
 RECORDS = (
     "a A 192.0.2.3",
     "b CNAME a",
+    "0.plain TXT own",
     "a.b.plain A 192.0.2.4",
     "*.wild A 192.0.2.5",
     "*.wild MX 10 a.b.wild",
