@@ -173,7 +173,7 @@ def test_a_claim_moves_its_name_and_the_wildcards_that_lead_to_it(unsigned, tool
 def test_renewed_signatures_replace_the_shared_ones(signed):
     for _ in range(2):
         for name in ("x", "x.wild", "x.apps"):
-            signed.validated(name)
+            assert signed.validated(name).authority  # with a proof that is valid now
         signed.now_s += 365 * 86_400
         signed.sign_static()
         signed.sign_dynamic()
