@@ -50,7 +50,7 @@ from gslb.edge.dns.wire import (
 )
 from gslb.edge.dns.zones import Match, Zones
 
-# The limit on the memory of shared answers. It is enough for 3,000 signed NXDOMAIN answers.
+# The limit on the memory of shared answers. It is enough for 2,500 signed NXDOMAIN answers.
 SHARED_BYTES_MAX = 4 << 20
 # The memory of a shared answer besides its records.
 _SHARED_BYTES = 900
