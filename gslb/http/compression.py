@@ -10,14 +10,17 @@ from __future__ import annotations
 
 import re
 import zlib
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from gslb.http.request import Request
 from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import UNTIL_CLOSE, ResponseHead
 from gslb.model import CompressionRule
+
+if TYPE_CHECKING:
+    import zstandard
 
 _forbids_compression = re.compile(
     rb"\n(?:content-encoding|content-range|content-md5|(?:content-|repr-)?digest):"
@@ -31,13 +34,19 @@ _STRONG_TAG = re.compile(rb'(\netag:[ \t]*)"', re.IGNORECASE)
 _STRONG_TAG_VALUE = re.compile(rb'\netag:[ \t]*("[^"\r]*")', re.IGNORECASE).search
 _UNCODED_ONLY = re.compile(rb"\n(?:accept-ranges|content-length):[^\n]*", re.IGNORECASE)
 _varies_by_encoding = re.compile(rb"\nvary:[^\r\n]*(?:\*|accept-encoding)", re.IGNORECASE).search
-_match_coding = re.compile(
-    rb"([!#$%&'*+.^_`|~0-9a-z-]+)(?:[ \t]*;[ \t]*q=([01](?:\.[0-9]{0,3})?))?", re.IGNORECASE
-).fullmatch
+# An entry of Accept-Encoding that is about one of CODINGS, after its comma: its name and weight.
+_find_codings = re.compile(
+    rb",[ \t]*+(zstd|gzip|\*)(?:[ \t]*+;[ \t]*+q=([01](?:\.[0-9]{0,3})?))?[ \t]*+(?![^,])"
+).findall
+CODINGS_LISTED_MAX = 64  # further entries of Accept-Encoding are ignored
 # The statuses whose bodies are complete representations.
 _COMPRESSIBLE_STATUSES = frozenset({200, 201, 400, 401, 403, 404, 422, 500, 503})
 CODINGS = ("zstd", "gzip")
 ZSTD_WINDOW_LOG = 20  # 1 MiB of memory for each stream; RFC 9659 allows 8
+
+# The zstd context of the last finished response, by level. Allocating and clearing a new one takes
+# many times as long as compressing a small body. Each frame is independent of the previous one.
+_spare_contexts: dict[int, zstandard.ZstdCompressor] = {}
 
 
 class _Compressor(Protocol):
@@ -55,30 +64,49 @@ class Coder:
     Args:
         name: The content coding, "gzip" or "zstd".
         level: The compression level.
+        length: The exact length of the body in bytes, CHUNKED or UNTIL_CLOSE. With a length, zstd
+            needs only as much memory as that body can use.
     """
 
-    def __init__(self, name: str, level: int) -> None:
-        self._stream: _Compressor
+    __slots__ = ("_context", "_flush_mode", "_left", "_level", "_stream")
+
+    def __init__(self, name: str, level: int, length: int = CHUNKED) -> None:
+        self._level = level
+        self._left = length
+        self._context: zstandard.ZstdCompressor | None = None
+        self._stream: _Compressor | None
         if name == "gzip":
             self._stream = zlib.compressobj(level, wbits=31)
             self._flush_mode = zlib.Z_SYNC_FLUSH
             return
         import zstandard  # noqa: PLC0415 - only if a route uses it
 
-        parameters = zstandard.ZstdCompressionParameters.from_level(
-            level, window_log=ZSTD_WINDOW_LOG
+        self._context = _spare_contexts.pop(level, None) or zstandard.ZstdCompressor(
+            compression_params=zstandard.ZstdCompressionParameters(
+                compression_level=level, window_log=ZSTD_WINDOW_LOG
+            )
         )
-        self._stream = zstandard.ZstdCompressor(compression_params=parameters).compressobj()
+        self._stream = self._context.compressobj(max(length, -1))
         self._flush_mode = zstandard.COMPRESSOBJ_FLUSH_BLOCK
 
-    def feed(self, pieces: Iterable[bytes | memoryview]) -> bytes:
+    def feed(self, pieces: Sequence[bytes | memoryview]) -> bytes:
         """Compress these pieces and flush. Returns b"" if there are none."""
-        compressed = [self._stream.compress(piece) for piece in pieces]
-        return b"".join((*compressed, self._stream.flush(self._flush_mode))) if compressed else b""
+        stream = self._stream
+        if stream is None or not pieces:
+            return b""
+        compressed = b"".join(map(stream.compress, pieces))
+        self._left -= sum(map(len, pieces))  # it never reaches 0 if the length is unknown
+        return compressed + (stream.flush(self._flush_mode) if self._left else self.finish())
 
     def finish(self) -> bytes:
-        """End the compressed stream, and return its last bytes."""
-        return self._stream.flush()
+        """End the compressed stream, unless `feed` has, and return its last bytes."""
+        if self._stream is None:
+            return b""
+        rest = self._stream.flush()
+        self._stream = None
+        if self._context is not None:
+            _spare_contexts[self._level] = self._context
+        return rest
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,15 +123,13 @@ class Compression:
         field = request.header(b"accept-encoding")
         if not field:
             return ""
-        weights: dict[bytes, float] = {}
-        for entry in field.split(b",", 64)[:64]:
-            match = _match_coding(entry.strip())
-            if match is not None:
-                weights.setdefault(match[1].lower(), min(float(match[2] or 1), 1.0))
+        entries = b",".join([b"", *field.split(b",", CODINGS_LISTED_MAX)[:CODINGS_LISTED_MAX]])
+        weights = dict(reversed(_find_codings(entries.lower())))  # the first entry counts
         best = ""
         best_weight = 0.0
         for name in CODINGS:
-            weight = weights.get(name.encode(), weights.get(b"*", 0.0))
+            listed = weights.get(name.encode(), weights.get(b"*", b"0"))
+            weight = min(float(listed), 1.0) if listed else 1.0
             if weight > best_weight:
                 best = name
                 best_weight = weight
@@ -128,8 +154,8 @@ class Compression:
             or f"{content_type.partition('/')[0]}/*" in self.rule.types
         )
 
-    def coder(self, name: str) -> Coder:
-        return Coder(name, self.rule.level)
+    def coder(self, name: str, length: int = CHUNKED) -> Coder:
+        return Coder(name, self.rule.level, length)
 
 
 def coded_head(head: bytes, coding: str) -> bytes:

@@ -1,6 +1,7 @@
 """For whom and of what responses are compressed; the streams, by independent decoders."""
 
 import gzip
+import random
 import zlib
 
 import pytest
@@ -47,6 +48,9 @@ def accepted(field):
         (b"x-gzip", ""),
         (b"gzip ; q=0.3 , zstd ;q=0.2", "gzip"),
         (b",,gzip,,", "gzip"),
+        (b"gzip;q=0, gzip", ""),
+        (b"gzip;Q=1.5, zstd", "zstd"),
+        (b"gzipped, zstd x", ""),
     ],
 )
 def test_accept_encoding_negotiation_follows_rfc_9110(field, coding):
@@ -113,9 +117,11 @@ def decoder(name):
 @given(
     parts=st.lists(st.lists(st.binary(max_size=300), max_size=3), max_size=6),
     level=st.integers(1, 9),
+    has_length=st.booleans(),
 )
-def test_compressor_flushes_after_every_feed(name, parts, level):
-    coder = Compression(CompressionRule(level=level)).coder(name)
+def test_compressor_flushes_after_every_feed(name, parts, level, has_length):
+    length = sum(len(piece) for pieces in parts for piece in pieces) if has_length else 0
+    coder = Compression(CompressionRule(level=level)).coder(name, length or UNTIL_CLOSE)
     decode = decoder(name)
     whole = b""
     for pieces in parts:
@@ -132,3 +138,28 @@ def test_it_shrinks():
     for name in ("gzip", "zstd"):
         coder = Compression(RULE).coder(name)
         assert len(coder.feed([b"hello world " * 1000]) + coder.finish()) < 200
+
+
+def test_responses_that_overlap_or_are_abandoned_do_not_affect_each_other():
+    compression = Compression(RULE)
+    text = random.Random(1).randbytes(3000)
+
+    def whole():
+        coder = compression.coder("zstd", len(text))
+        return coder.feed([text]) + coder.finish()
+
+    first = whole()
+    stream = compression.coder("zstd")
+    begun = stream.feed([text])
+    assert whole() == first
+    compression.coder("zstd", 5000).feed([text])  # its client leaves
+    assert whole() == first
+    assert decoder("zstd")(begun + stream.feed([b"end"]) + stream.finish()) == text + b"end"
+    assert whole() == first
+    assert decoder("zstd")(first) == text
+
+
+@pytest.mark.parametrize("length", [20 << 20, CHUNKED])
+def test_zstd_stays_within_the_window_that_browsers_accept(length):
+    frame = Compression(CompressionRule(level=9)).coder("zstd", length).feed([b"text"])
+    assert zstandard.get_frame_parameters(frame).window_size == 1 << 20
