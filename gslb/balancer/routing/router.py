@@ -2,13 +2,15 @@
 
 The proxy calls it for each request. A thousand routes cost little more than ten: each host has its
 paths in dictionaries, with one lookup for each distinct prefix length, and its patterns in a set
-that is matched in one pass. Conditions are tested only for routes whose host and path match.
+that is matched in one pass. Conditions are tested only for routes whose host and path match. Routes
+that require a value of a header or a parameter, or its beginning, are in dictionaries by that value.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from gslb.balancer.routing.normal_path import normal_path
 from gslb.common.patterns import PatternSet, compile_pattern, glob_pattern, is_glob
@@ -19,9 +21,65 @@ HOSTS_MAX = 1024  # in the cache of a Router. Clients choose the Host, of at mos
 
 T = TypeVar("T")
 
-Test = Callable[[Request], bool]
-# For each path, the indexes of its routes in declared order.
-Indexes = dict[str, list[int]]
+_Field = tuple[str, bytes]  # the source of a condition, and its name
+
+
+class _Fields(dict[_Field, bytes | None]):
+    """The headers and parameters of one request. Each is read once, when it is first needed."""
+
+    __slots__ = ("request",)
+
+    def __init__(self, request: Request) -> None:
+        self.request = request
+
+    def __missing__(self, field: _Field) -> bytes | None:
+        source, name = field
+        request = self.request
+        value = self[field] = request.header(name) if source == "header" else request.query(name)
+        return value
+
+
+Test = Callable[[_Fields], bool]
+
+
+class _Key(NamedTuple):
+    """A route can match only if the first `length` bytes of a field, or all of them, are `text`."""
+
+    field: _Field
+    length: int | None
+    text: bytes
+
+
+class _SamePath:
+    """The routes of one host that have the same path, as their indexes in declared order."""
+
+    __slots__ = ("_keyed", "_unkeyed", "first")
+
+    def __init__(self, first: int) -> None:
+        self.first = first
+        self._unkeyed: list[int] = []
+        self._keyed: dict[tuple[_Field, int | None], dict[bytes, list[int]]] = {}
+
+    def add(self, index: int, key: _Key | None) -> None:
+        if key is None:
+            self._unkeyed.append(index)
+        else:
+            by_text = self._keyed.setdefault((key.field, key.length), {})
+            by_text.setdefault(key.text, []).append(index)
+
+    def candidates(self, fields: _Fields) -> list[int]:
+        """Return the routes that their keys don't rule out, in any order."""
+        indexes = self._unkeyed.copy()
+        for (field, length), by_text in self._keyed.items():
+            if (value := fields[field]) is not None:
+                indexes += by_text.get(value[:length], ())
+        return indexes
+
+    def every(self) -> Iterator[int]:
+        yield from self._unkeyed
+        for by_text in self._keyed.values():
+            for indexes in by_text.values():
+                yield from indexes
 
 
 class _PathIndex:
@@ -29,63 +87,47 @@ class _PathIndex:
 
     Args:
         routes: Each route with its index in the declared order.
+        keys: The key of each route, by its index.
 
     Raises:
         ValueError: RE2 doesn't support a pattern.
     """
 
-    __slots__ = ("_any_path", "_exact", "_pattern_set", "_patterns", "_prefix_lengths", "_prefixes")
+    __slots__ = ("_exact", "_pattern_set", "_patterns", "_prefix_lengths", "_prefixes")
 
-    def __init__(self, routes: Iterable[tuple[int, Route]]) -> None:
-        self._exact: Indexes = {}
-        self._prefixes: Indexes = {}
-        patterns: Indexes = {}
+    def __init__(self, routes: Iterable[tuple[int, Route]], keys: Sequence[_Key | None]) -> None:
+        self._exact: dict[str, _SamePath] = {}
+        self._prefixes: dict[str, _SamePath] = {}
+        patterns: dict[str, _SamePath] = {}
         for index, route in routes:
             path = route.path
             if route.pattern or is_glob(path):
-                indexes = patterns.setdefault(route.pattern or glob_pattern(path), [])
+                table, path = patterns, route.pattern or glob_pattern(path)
             elif path.endswith("*") or not path:
-                indexes = self._prefixes.setdefault(path[:-1], [])
+                table, path = self._prefixes, path[:-1]
             else:
-                indexes = self._exact.setdefault(path, [])
-            indexes.append(index)
-        self._prefix_lengths = tuple(sorted({len(prefix) for prefix in self._prefixes if prefix}))
-        self._any_path = self._prefixes.get("", ())
+                table = self._exact
+            table.setdefault(path, _SamePath(index)).add(index, keys[index])
+        self._prefix_lengths = tuple({len(prefix) for prefix in self._prefixes})
         self._patterns = list(patterns.values())  # by index in the set
         self._pattern_set = PatternSet(tuple(patterns)) if patterns else None
 
-    def first(self, path: str, best: int) -> int:
-        """Return the lowest index of a route that matches `path`, or `best` if that is lower."""
-        if self._any_path and self._any_path[0] < best:
-            best = self._any_path[0]
-        indexes = self._exact.get(path)
-        if indexes is not None and indexes[0] < best:
-            best = indexes[0]
+    def matching(self, path: str) -> list[_SamePath]:
+        """Return the routes that match `path`. Some may be listed twice."""
+        found = [self._exact[path]] if path in self._exact else []
         for length in self._prefix_lengths:
-            indexes = self._prefixes.get(path[:length])
-            if indexes is not None and indexes[0] < best:
-                best = indexes[0]
+            if (same := self._prefixes.get(path[:length])) is not None:
+                found.append(same)  # noqa: PERF401 - before Python 3.12, a comprehension is a call
         if self._pattern_set is not None:
-            best = min([best, *(indexes[0] for indexes in self._by_pattern(path))])
-        return best
-
-    def all(self, path: str) -> set[int]:
-        """Return the indexes of all routes that match `path`."""
-        prefixes = (self._prefixes.get(path[:length], ()) for length in self._prefix_lengths)
-        return {*self._any_path}.union(
-            self._exact.get(path, ()), *prefixes, *self._by_pattern(path)
-        )
+            found += map(
+                self._patterns.__getitem__, self._pattern_set.matching(path.encode("ascii"))
+            )
+        return found
 
     def every(self) -> Iterator[int]:
         """Yield the indexes of the routes for all paths."""
-        for indexes in (*self._exact.values(), *self._prefixes.values(), *self._patterns):
-            yield from indexes
-
-    def _by_pattern(self, path: str) -> list[list[int]]:
-        """Return the route indexes of each pattern that matches `path`."""
-        if not self._pattern_set:
-            return []
-        return [self._patterns[index] for index in self._pattern_set.matching(path.encode("ascii"))]
+        for same in (*self._exact.values(), *self._prefixes.values(), *self._patterns):
+            yield from same.every()
 
 
 class Router(Generic[T]):
@@ -113,17 +155,17 @@ class Router(Generic[T]):
     def __init__(self, routes: Sequence[Route], values: Sequence[T]) -> None:
         self._values = values
         self._conditions = tuple(
-            compile_conditions(route) if route.conditional else None for route in routes
+            _compile_conditions(route) if route.conditional else None for route in routes
         )
+        keys = _choose_keys(routes)
         hosts: dict[str, list[tuple[int, Route]]] = {}
         for index, route in enumerate(routes):
             for host in route.hosts:
                 hosts.setdefault(host.lower(), []).append((index, route))
-        self._hosts = {host: _PathIndex(listed) for host, listed in hosts.items()}
+        self._hosts = {host: _PathIndex(listed, keys) for host, listed in hosts.items()}
         self._has_wildcards = any(host.startswith("*.") for host in hosts)
-        self._any_host = _PathIndex(
-            (index, route) for index, route in enumerate(routes) if not route.hosts
-        )
+        hostless = [(index, route) for index, route in enumerate(routes) if not route.hosts]
+        self._any_host = _PathIndex(hostless, keys) if hostless else None
         self._by_host: dict[str, tuple[_PathIndex, ...]] = {}
         # Many balancers have one route for everything, which needs no search.
         self._catch_all = values[0] if routes and _matches_any_target(routes[0]) else None
@@ -137,7 +179,8 @@ class Router(Generic[T]):
 
     def _match_host(self, host: str) -> Iterator[_PathIndex]:
         """Yield the routes for any host, and those for each form of this host's name."""
-        yield self._any_host
+        if self._any_host is not None:
+            yield self._any_host
         authority = host.lower()
         name = host_name(authority)
         if name in self._hosts:
@@ -165,7 +208,9 @@ class Router(Generic[T]):
             path = normal_path(path)
         best = len(self._values)
         for paths in self._by_host.get(host) or self._indexes_for(host):
-            best = paths.first(path, best)
+            for same in paths.matching(path):
+                if same.first < best:  # noqa: PLR1730 - min() is slower
+                    best = same.first
         return self._values[best] if best < len(self._values) else None
 
     def choose(self, request: Request, host: str = "") -> T | None:
@@ -178,11 +223,14 @@ class Router(Generic[T]):
     def matching(self, request: Request, path: str, host: str = "") -> Iterator[T]:
         """Yield the values of all routes that would match a request with this path, in order."""
         path = normal_path(path)
-        indexes = self._indexes_for(host or request.host)
-        matching = set[int]().union(*(paths.all(path) for paths in indexes))
-        for index in sorted(matching):
+        fields = _Fields(request)
+        candidates: set[int] = set()
+        for paths in self._indexes_for(host or request.host):
+            for same in paths.matching(path):
+                candidates.update(same.candidates(fields))
+        for index in sorted(candidates):
             conditions = self._conditions[index]
-            if conditions is None or conditions(request):
+            if conditions is None or conditions(fields):
                 yield self._values[index]
 
     def of_host(self, host: str) -> list[T]:
@@ -209,25 +257,44 @@ def _matches_any_target(route: Route) -> bool:
     return route.path in ("", "*") and not (route.hosts or route.pattern)
 
 
-def compile_conditions(route: Route) -> Test:
+def _choose_keys(routes: Sequence[Route]) -> list[_Key | None]:
+    """Return the key of each route: of its possible ones, that which the fewest others have."""
+    possible = [
+        [
+            _Key(
+                _field(one),
+                len(one.text) if one.kind == "prefix" else None,
+                one.text.encode("latin-1"),
+            )
+            for one in route.conditions
+            if one.kind in ("exact", "prefix")
+        ]
+        for route in routes
+    ]
+    uses = Counter(key for keys in possible for key in keys)
+    return [min(keys, key=uses.__getitem__, default=None) for keys in possible]
+
+
+def _field(condition: Condition) -> _Field:
+    return condition.source, condition.name.encode("ascii")
+
+
+def _compile_conditions(route: Route) -> Test:
     """Compile the conditions of a route into one test. Raises ValueError for a bad pattern."""
-    methods = frozenset(method.encode("ascii") for method in route.methods)
-    tests = tuple(_compile_condition(condition) for condition in route.conditions)
-    return lambda request: (
-        (not methods or request.method in methods) and all(test(request) for test in tests)
-    )
+    tests = [_compile_condition(condition) for condition in route.conditions]
+    if methods := frozenset(method.encode("ascii") for method in route.methods):
+        tests.insert(0, lambda fields: fields.request.method in methods)
+    return tests[0] if len(tests) == 1 else lambda fields: all(test(fields) for test in tests)
 
 
 def _compile_condition(condition: Condition) -> Test:
     """Compile a condition into a test of a request."""
     if condition.source == "listener":
-        return lambda request: request.listener == condition.name
+        return lambda fields: fields.request.listener == condition.name
 
-    name = condition.name.encode("ascii")
+    field = _field(condition)
     matches = _compile_value_test(condition)
-    if condition.source == "header":
-        return lambda request: matches(request.header(name))
-    return lambda request: matches(request.query(name))
+    return lambda fields: matches(fields[field])
 
 
 def _compile_value_test(condition: Condition) -> Callable[[bytes | None], bool]:

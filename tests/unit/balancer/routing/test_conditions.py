@@ -1,6 +1,6 @@
 import pytest
 
-from gslb.balancer.routing.router import compile_conditions
+from gslb.balancer.routing.router import Router
 from gslb.http.request import Request
 from gslb.model import Condition, Route
 
@@ -12,7 +12,8 @@ def request(fields: bytes = b"", target: bytes = b"/", method: bytes = b"GET") -
 
 
 def holds(incoming: Request, *conditions: Condition, methods=()) -> bool:
-    return compile_conditions(Route("p", methods=methods, conditions=conditions))(incoming)
+    routes = [Route("p", methods=methods, conditions=conditions)]
+    return Router(routes, routes).choose(incoming) is not None
 
 
 @pytest.mark.parametrize(

@@ -1,3 +1,4 @@
+import cProfile
 import re
 
 import pytest
@@ -132,8 +133,19 @@ def test_conditions_are_tried_in_order_up_to_the_first_that_holds():
 HOSTS = st.sampled_from(["a.b.c", "b.c", "*.c", "*.b.c", "x"])
 PATHS = st.sampled_from(["", "*", "/", "/*", "/x", "/x*", "/x/*", "/x*z", "/**/z", "/*/y"])
 METHODS = st.sampled_from([(), ("GET",), ("POST", "PUT")])
-CONDITIONS = st.sampled_from(
-    [(), (Condition("header", "x-a", "exact", "1"),), (Condition("query", "q", "present"),)]
+CONDITIONS = st.lists(
+    st.builds(
+        Condition,
+        source=st.sampled_from(["header", "query"]),
+        name=st.sampled_from(["a", "b"]),
+        kind=st.sampled_from(["exact", "prefix", "regex", "present", "absent"]),
+        text=st.sampled_from(["", "1", "12", "1, 2"]),
+    ),
+    max_size=2,
+).map(tuple)
+FIELDS = st.lists(
+    st.tuples(st.sampled_from([b"a", b"b", b"A"]), st.sampled_from([b"", b"1", b"12", b"2"])),
+    max_size=3,
 )
 RULES = st.builds(
     Route,
@@ -167,27 +179,61 @@ def takes(route: Route, incoming: Request) -> bool:
         return False
     if route.methods and incoming.method.decode() not in route.methods:
         return False
-    for condition in route.conditions:
-        if condition.source == "header" and incoming.header(b"x-a") != b"1":
-            return False
-        if condition.source == "query" and incoming.query(b"q") is None:
-            return False
-    return True
+    return all(holds(condition, incoming) for condition in route.conditions)
+
+
+def holds(condition: Condition, incoming: Request) -> bool:
+    read = incoming.header if condition.source == "header" else incoming.query
+    value = read(condition.name.encode())
+    if value is None or condition.kind in ("present", "absent"):
+        return (value is None) == (condition.kind == "absent")
+    text = condition.text.encode()
+    return value.startswith(text) if condition.kind == "prefix" else value == text
 
 
 @given(
     st.lists(RULES, max_size=10),
     st.sampled_from(["a.b.c", "b.c", "c", "x", "z.b.c"]),
     st.sampled_from([b"/", b"/x", b"/x/y", b"/xz", b"/x/z", b"/a/y", b"/a/b/z"]),
-    st.sampled_from([b"", b"?q=1"]),
-    st.sampled_from([b"", b"X-A: 1\r\n"]),
+    FIELDS,
+    FIELDS,
     st.sampled_from([b"GET", b"POST"]),
 )
 def test_router_agrees_with_a_linear_scan_of_the_routes(routes, host, path, query, fields, method):
-    incoming = request(host, path + query, fields, method)
-    expected = next((index for index, route in enumerate(routes) if takes(route, incoming)), None)
+    target = path + b"?" + b"&".join(map(b"=".join, query))
+    incoming = request(host, target, b"".join(b"%b: %b\r\n" % one for one in fields), method)
+    taking = [index for index, route in enumerate(routes) if takes(route, incoming)]
+    assert list(router(*routes).matching(incoming, path.decode())) == taking
+    expected = next(iter(taking), None)
     assert router(*routes).choose(incoming) == expected
     matched = router(*routes).find(host, path.decode())
     assert matched is not None or expected is None
     if matched is not None and not routes[matched].conditional:
         assert matched == expected
+
+
+@given(st.lists(CONDITIONS, max_size=12), FIELDS, FIELDS)
+def test_routes_that_differ_only_in_their_conditions_keep_their_order(conditions, query, fields):
+    routes = [Route("p", conditions=some) for some in conditions]
+    target = b"/?" + b"&".join(map(b"=".join, query))
+    incoming = request("a", target, b"".join(b"%b: %b\r\n" % one for one in fields))
+    taking = [index for index, route in enumerate(routes) if takes(route, incoming)]
+    assert list(router(*routes).matching(incoming, "/")) == taking
+    assert sorted(router(*routes).of_host("a")) == list(range(len(routes)))
+
+
+@pytest.mark.parametrize("kind", ["exact", "prefix"])
+@pytest.mark.parametrize("source", ["header", "query"])
+def test_a_thousand_tenants_take_no_more_calls_than_ten(source, kind):
+    def calls(count):
+        shared = Condition("header", "x-env", "exact", "live")
+        own = (Condition(source, "tenant", kind, f"{number:04}") for number in range(count))
+        ruled = router(*(Route("p", conditions=(shared, one)) for one in own))
+        last = b"%04d" % (count - 1)
+        incoming = request("a", b"/?tenant=" + last, b"X-Env: live\r\nTenant: %b\r\n" % last)
+        assert ruled.choose(incoming) == count - 1
+        with cProfile.Profile() as profile:
+            ruled.choose(incoming)
+        return sum(entry.callcount for entry in profile.getstats())
+
+    assert calls(1000) < 2 * calls(10)
