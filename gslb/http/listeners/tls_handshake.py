@@ -16,6 +16,7 @@ from typing import Any, cast
 from gslb.common.limit_log import LimitLog
 from gslb.http.scheduler import Task
 from gslb.http.socket_reader import open_socket
+from gslb.http.tls.sessions import Resumption
 from gslb.http.tls.transport import RECORD_BYTES_MAX, RECORD_HEADER_BYTES, TlsTransport
 from gslb.model import BuiltinLimit
 
@@ -41,6 +42,8 @@ class TlsHandshake(asyncio.BufferedProtocol, ABC):
         limit_log: Is told if the peer floods the connection later.
         server_hostname: The name that the server's certificate must have; None on the server side.
     """
+
+    resumption: Resumption | None = None  # a client sets it before its first step
 
     def __init__(
         self, context: ssl.SSLContext, limit_log: LimitLog, server_hostname: str | None = None
@@ -112,8 +115,9 @@ class TlsHandshake(asyncio.BufferedProtocol, ABC):
                 on_flood = partial(
                     self._limit_log.reached, BuiltinLimit.TLS_RECORDS, **self._peer()
                 )
+                context = self._context_for(data)
                 self._tls = TlsTransport(
-                    self.transport, self._context_for(data), self._server_hostname, on_flood
+                    self.transport, context, self._server_hostname, on_flood, self.resumption
                 )
             is_complete = self._tls.do_handshake(data)
         except (ssl.SSLError, ValueError) as error:

@@ -18,6 +18,7 @@ from typing import Any, cast
 
 from gslb.http.scheduler import get_scheduler
 from gslb.http.socket_reader import LONG_READ_BYTES, CloseTimeout, set_socket_option
+from gslb.http.tls.sessions import Resumption
 
 RECORD_BYTES_MAX = 16_384  # of plaintext (RFC 8446 §5.1)
 RECORD_HEADER_BYTES = 5  # the last two are the length of the rest
@@ -46,6 +47,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         context: The TLS context.
         server_hostname: The name that the server's certificate must have; None on the server side.
         on_flood: Called if the connection is aborted for too many records without data.
+        resumption: On the client side, has the session to resume, and gets a new one.
 
     Raises:
         ValueError: `server_hostname` is invalid.
@@ -57,8 +59,10 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         context: ssl.SSLContext,
         server_hostname: str | None,
         on_flood: Callable[[], None],
+        resumption: Resumption | None = None,
     ) -> None:
         self._on_flood = on_flood
+        self._resumption = resumption  # until it needs nothing more from this connection
         self._tcp = tcp
         self._write_batch = (
             get_scheduler().write_batch
@@ -70,6 +74,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._outgoing,
             server_side=server_hostname is None,
             server_hostname=server_hostname or None,
+            session=resumption.session if resumption is not None else None,
         )
         self._tls_info: dict[str, object] = {"ssl_object": self._tls, "sslcontext": context}
         self._protocol: asyncio.Protocol | asyncio.BufferedProtocol = _NO_PROTOCOL
@@ -107,10 +112,20 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         else:
             self._flush()
         self._backlog = self._incoming.read()  # OpenSSL stops at the end of a record
-        self._tls_info["peercert"] = self._tls.getpeercert()
+        if self._tls.server_side:
+            self._tls_info["peercert"] = self._tls.getpeercert()
+        elif self._tls.session_reused:
+            self._resumption = None
+        elif self._tls.version() != "TLSv1.3":
+            self._keep_session()
         self._tcp.set_protocol(self)
         self.resume_reading()
         return True
+
+    def _keep_session(self) -> None:
+        if self._resumption is not None:
+            self._resumption.keep(self._tls)
+            self._resumption = None
 
     def _defer_tickets(self) -> None:
         """Send the session tickets with the first data, as BoringSSL does.
@@ -210,6 +225,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def _admit_dataless_record(self) -> bool:
         """Count a record without data, and return whether the connection may go on."""
+        self._keep_session()  # a server's first such record is its ticket
         now = time.monotonic()
         self._regained_at = max(self._regained_at, now) + 1.0
         if self._regained_at > now + DATALESS_RECORDS_MAX:

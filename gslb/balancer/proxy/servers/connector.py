@@ -41,6 +41,7 @@ from gslb.http.scheduler import Task, get_scheduler
 from gslb.http.socket_reader import closed_by_peer
 from gslb.http.tls.contexts import HTTP, HTTP2, client_contexts, tls_reason
 from gslb.http.tls.material import TlsSecrets
+from gslb.http.tls.sessions import Resumption, SessionCache
 from gslb.model import Balancer, BuiltinLimit, Server, ServerTls
 from gslb.model.server_address import server_address, unix_path
 from gslb.model.units import host_port
@@ -73,7 +74,7 @@ class Connector:
 
     A request that finds no idle connection calls `connect`, and is called back when the connection
     is open or has failed. The proxy's sweep also uses the connector to test servers that were
-    unreachable. The connector owns the TLS contexts for all servers.
+    unreachable. The connector owns the TLS contexts and sessions for all servers.
 
     Args:
         runtime: The shared state of the worker's proxy.
@@ -88,6 +89,7 @@ class Connector:
         self._secrets = TlsSecrets()
         # These are the contexts of the current Plan, by their protocol in ALPN.
         self._contexts: dict[str, dict[ServerTls, ssl.SSLContext]] = {HTTP: {}, HTTP2: {}}
+        self._sessions = SessionCache(runtime.clock)
         self._is_closed = False
         self._close_idle = close_idle
         self.dead_peers = DeadPeerDetector()
@@ -104,6 +106,7 @@ class Connector:
     def certify(self, keys: TlsSecrets) -> None:
         """Use these certificates and authorities for new connections."""
         self._secrets = keys
+        self._sessions.clear()
         for alpn, current in self._contexts.items():
             self._contexts[alpn] = client_contexts(current, current, keys, log.error, alpn)
 
@@ -326,6 +329,7 @@ class Connector:
         if (context := self.context(connections, alpn)) is not None:
             handshake = _ServerHandshake(
                 context,
+                self._sessions,
                 self._runtime.limit_log,
                 connections.server_name,
                 protocol,
@@ -361,9 +365,15 @@ class Connector:
             error = await handshake.outcome
         except BaseException:
             transport.abort()
+            if not is_surplus():
+                handshake.suspend_resumption()
             raise
-        if error is not None:
+        if error is None:
+            return
+        if not handshake.suspend_resumption():
             raise error
+        # The server may only have failed to resume, so it gets a full handshake before any blame.
+        await self._open(dial, alpn, protocol, header, is_surplus)
 
     def _addresses_of(self, connections: ServerConnections) -> tuple[str, ...]:
         """Return the addresses to try in turn, from a random one on; () to connect to the host."""
@@ -632,6 +642,7 @@ class _ServerHandshake(TlsHandshake):
 
     Args:
         context: The TLS context.
+        sessions: The worker's.
         limit_log: The worker's.
         name: The name that the server's certificate must have.
         protocol: Gets the connection afterwards.
@@ -647,6 +658,7 @@ class _ServerHandshake(TlsHandshake):
     def __init__(
         self,
         context: ssl.SSLContext,
+        sessions: SessionCache,
         limit_log: LimitLog,
         name: str,
         protocol: asyncio.Protocol,
@@ -654,15 +666,24 @@ class _ServerHandshake(TlsHandshake):
         is_surplus: Callable[[], bool],
     ) -> None:
         super().__init__(context, limit_log, name)
+        self._resumption_at = partial(Resumption, sessions, context, name)
         self._protocol = protocol
         self._header = header
         self._is_surplus = is_surplus
         self.outcome: asyncio.Future[OSError | None] = asyncio.get_running_loop().create_future()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.resumption = self._resumption_at(transport.get_extra_info("peername"))
         super().connection_made(transport)
         if self._header:
             self.transport.write(self._header)
+
+    def suspend_resumption(self) -> bool:
+        """Call this if the handshake has failed. Returns whether it has offered a session."""
+        if self.resumption is None or self.resumption.session is None:
+            return False
+        self.resumption.suspend()
+        return True
 
     def _enqueue(self, step: Task, data: bytes) -> None:
         scheduler = get_scheduler()
