@@ -5,9 +5,10 @@ A `Spool` cuts its body into numbered blocks. Each is either in memory or in the
     discarded │ in the file │ in memory │ the tail, which is shorter than a block
                   ▲ `read`                   ▲ `append`
 
-The file has no name, so the kernel frees it even if the worker is killed. Only threads touch it. A
-block stays in memory until its write has succeeded, so a disk that is full, read-only or slow loses
-nothing: the spool merely `is_full`, and its owner stops reading from the fast side.
+The file has no name, so the kernel frees it even if the worker is killed. Only threads wait for it: the
+event loop reads a block itself only if that is in the page cache. A block stays in memory until its
+write has succeeded, so a disk that is full, read-only or slow loses nothing: the spool merely
+`is_full`, and its owner stops reading from the fast side.
 
 The place of a discarded block is used again. A full spool thus takes a new block for each one that
 is read. If it waited until the file is empty, a server would be kept waiting for as long as its
@@ -30,13 +31,21 @@ from gslb.balancer.proxy.runtime import Runtime
 from gslb.common.host_errors import describe_os_error
 from gslb.common.tasks import Contained, SerialExecutor
 from gslb.http.client_address import client_key
+from gslb.http.scheduler import get_scheduler
 from gslb.model import BuiltinLimit
 
-# Each read from the file costs a switch between threads, and each body keeps half a block in memory.
+# Each block costs system calls, and each body keeps half a block in memory.
 BLOCK_BYTES = 131_072
+CACHED_BLOCKS_MAX = 8  # a body reads so many from the page cache, and then lets others have a turn
+# Switching to a thread and back costs more than writing a block. So blocks wait this long for
+# others, unless they are about to fill the body's memory.
+GATHER_S = 0.02
 SLOW_DISK_S = 5.0  # if no write ends for this long, new ones stop until the pending ones are done
 RETRY_S = 1.0  # after a failed write, the file doesn't try to grow for this long
 FULL_DISK_BYTES = 64 << 20  # a disk with less free space is full, whatever a client's share is
+
+_NOWAIT = getattr(os, "RWF_NOWAIT", 0)  # a Python that was built for an old glibc lacks it
+_read_buffer = bytearray(BLOCK_BYTES)  # used by one spool at a time
 
 
 class SpoolStorage:
@@ -113,8 +122,10 @@ class Spool:
         self._grows_from = 0.0  # see RETRY_S
         self._exceeds_share = False  # at its last attempt to grow
         self._writing: dict[int, int] = {}  # like `_in_file`, for the pending write
+        self._gather_timer: asyncio.TimerHandle | None = None
         self._is_write_late = False
-        self._is_loading = False
+        self._is_loading = False  # it waits for a thread, or for its next turn
+        self._cached_blocks = 0  # that were read since its last such turn
         self._loaded: dict[int, bytes] = {}  # at most one block, until it is read
         self._has_reported = False
 
@@ -162,11 +173,8 @@ class Spool:
         number, start = divmod(self._position, BLOCK_BYTES)
         if number not in self._in_file:
             data = bytes(memoryview(self._in_memory.get(number, self._tail))[start:])
-        elif number in self._loaded:
-            data = self._loaded.pop(number)[start:]
         else:
-            self._load(number)
-            return b""
+            data = (self._loaded.pop(number, None) or self._load(number))[start:]
         self._position += len(data)
         return data
 
@@ -190,6 +198,7 @@ class Spool:
     def close(self) -> None:
         """Forget the body. May be called again."""
         self._on_change = None
+        self._stop_gathering()
         self._position = self.size_bytes
         self._in_memory = {}
         self._in_file = {}
@@ -208,6 +217,23 @@ class Spool:
         """Begin to move blocks to the file, if the memory is full or the reader is far behind."""
         if self._writing or not (self.is_full or (self._in_file and self._in_memory)):
             return
+        storage = self._storage
+        if self.is_full or 2 * self.memory_bytes >= storage.memory.spool_bytes_max:
+            self._write()
+        elif self._gather_timer is None:
+            self._gather_timer = storage.runtime.loop.call_later(GATHER_S, self._write_gathered)
+
+    def _stop_gathering(self) -> None:
+        if self._gather_timer is not None:
+            self._gather_timer.cancel()
+            self._gather_timer = None
+
+    def _write_gathered(self) -> None:
+        with self._owner.contained():
+            self._write()
+
+    def _write(self) -> None:
+        self._stop_gathering()
         storage = self._storage
         if storage.late_writes:
             self._report_slow_disk()
@@ -283,13 +309,27 @@ class Spool:
         self._charge_memory()
         self._notify()
 
-    def _load(self, number: int) -> None:
-        if not self._is_loading:
+    def _load(self, number: int) -> bytes:
+        """Return a block of the file if it can be had at once. Otherwise `on_change` will follow."""
+        if self._is_loading:
+            return b""
+        offset = self._in_file[number]
+        if self._cached_blocks == CACHED_BLOCKS_MAX:
+            get_scheduler().transfers.submit(self._next_turn)
+        elif block := self._file.read_cached(offset):
+            self._cached_blocks += 1
+            return block
+        else:
             storage = self._storage
-            offset = self._in_file[number]
             job = storage.runtime.loop.run_in_executor(storage.read_thread, self._file.read, offset)
-            self._is_loading = True
             job.add_done_callback(partial(self._load_ended, number))
+        self._is_loading = True
+        return b""
+
+    def _next_turn(self) -> None:
+        self._is_loading = False
+        self._cached_blocks = 0
+        self._notify()
 
     def _load_ended(self, number: int, job: asyncio.Future[bytes]) -> None:
         self._is_loading = False
@@ -363,6 +403,19 @@ class _TemporaryFile:
         if len(block) != BLOCK_BYTES:
             raise OSError("the file is shorter than what was written")
         return block
+
+    def read_cached(self, offset: int) -> bytes:
+        """Return a block without blocking; b"" if it isn't in the page cache, or on any error.
+
+        Not every file system can do this (RWF_NOWAIT in preadv2(2)). `read` then finds the block,
+        or the error.
+        """
+        assert self._file is not None
+        try:
+            size = _NOWAIT and os.preadv(self._file.fileno(), (_read_buffer,), offset, _NOWAIT)
+        except (OSError, NotImplementedError):
+            return b""
+        return bytes(_read_buffer) if size == BLOCK_BYTES else b""
 
     def detach(self) -> IO[bytes] | None:
         """Return the open file, if there is one, for the caller to close."""

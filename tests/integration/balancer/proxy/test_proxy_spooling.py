@@ -22,6 +22,7 @@ from gslb.http.socket_reader import SLOW_SINK
 from gslb.model import Buffers, BuiltinLimit, RequestLogRule, Retries, Status, Timeouts, World
 from tests.integration.balancer.proxy.frontdoor_cluster import ORDER, request
 from tests.support.clocks.async_wait import until
+from tests.support.clocks.steady_loop import SteadyLoop
 from tests.support.http.http2_client import Http2Client
 from tests.support.proxy.proxy_harness import (
     OK,
@@ -162,7 +163,12 @@ def _unreadable(monkeypatch):
             raise OSError(errno.EIO, os.strerror(errno.EIO))
         return real_pread(descriptor, size, offset)
 
+    def preadv(descriptor, buffers, offset, _flags):
+        buffers[0][:] = pread(descriptor, len(buffers[0]), offset)
+        return len(buffers[0])
+
     monkeypatch.setattr(os, "pread", pread)
+    monkeypatch.setattr(os, "preadv", preadv)
 
 
 # Downloads
@@ -472,6 +478,61 @@ async def test_a_server_gets_an_upload_when_it_is_complete(framing, start, backe
     assert is_intact(server.bodies[0])
     assert (server.connections, reached(running)) == (1, set())
     await all_is_returned(running)
+
+
+@pytest.fixture
+def jobs(monkeypatch) -> list[str]:
+    """The names of the functions that are given to threads."""
+    names = []
+    run = SteadyLoop.run_in_executor
+
+    def note(loop, executor, function, *args):
+        names.append(function.__name__)
+        return run(loop, executor, function, *args)
+
+    monkeypatch.setattr(SteadyLoop, "run_in_executor", note)
+    return names
+
+
+@pytest.mark.parametrize("cache", ["whole", "part", "none", "unsupported"])
+async def test_only_what_is_not_in_the_page_cache_is_read_by_a_thread(
+    cache, start, backend, connect, jobs, monkeypatch
+):
+    def preadv(descriptor, buffers, offset, flags):
+        assert flags == os.RWF_NOWAIT
+        if cache in ("none", "unsupported"):
+            raise OSError(errno.EAGAIN if cache == "none" else errno.EOPNOTSUPP, "")
+        return real_preadv(descriptor, [memoryview(buffers[0])[: sizes[cache]]], offset)
+
+    real_preadv = os.preadv
+    sizes = {"whole": spool.BLOCK_BYTES, "part": 4096}
+    monkeypatch.setattr(os, "preadv", preadv)
+    server = await backend()
+    running = await start(plan_of(pool_of([server])))
+    reader, _ = await connect(running, PUT + framed())
+    assert (await one_response(reader))[0] == 200
+    assert is_intact(server.bodies[0])
+    assert ("read" in jobs) == (cache != "whole")
+    await all_is_returned(running)
+
+
+async def test_blocks_that_arrive_one_by_one_are_written_together(
+    start, backend, connect, jobs, monkeypatch
+):
+    monkeypatch.setattr(spool, "GATHER_S", 300.0)
+    running = await start(plan_of(pool_of([await backend()])))
+    storage = running.proxy.spools
+    _, writer = await connect(running, PUT + framed()[: -len(BODY)])
+    for count in range(1, 41):
+        writer.write(bytes(spool.BLOCK_BYTES))
+        await until(
+            lambda count=count: (
+                storage.ended_writes == len(jobs)
+                and storage.quota.used_bytes + storage.memory.buffered_bytes
+                >= count * spool.BLOCK_BYTES
+            )
+        )
+    assert 0 < jobs.count("write") <= 10
 
 
 async def test_an_http2_upload_without_a_length_gets_one(http2, backend):
