@@ -139,6 +139,10 @@ class Usage:
     since: float
     requests: int = 0
 
+    def __reduce__(self) -> tuple[type[Usage], tuple[str, bytes, float, int]]:
+        """Pickle the values alone. The default for a class with slots takes three times as long."""
+        return Usage, (self.limit, self.counter, self.since, self.requests)
+
 
 class RateCounter(ABC):
     """Counts the requests of one rate limit in a table. `now` is in monotonic seconds.
@@ -198,6 +202,8 @@ class RateCounter(ABC):
             now: When the report was sent.
         """
         if not usage.counter.startswith(self._prefix):  # a reload has changed the limit
+            return
+        if nodes == 1 or total <= usage.requests:  # nobody else has used this key lately
             return
         slot = self._table.slot(usage.counter, now)
         # Redis gets whole batches, so a steady rate can look like a burst of one batch's time.

@@ -340,9 +340,10 @@ class Limiter:
     def _note_usage(self, limit: str, counter: bytes, now: float) -> None:
         if not self._usage:
             self.runtime.loop.call_later(FLUSH_S, self._flush)
-        if counter not in self._usage:
-            self._usage[counter] = Usage(limit, counter, now)
-        self._usage[counter].requests += 1
+        if counter in self._usage:
+            self._usage[counter].requests += 1
+        else:
+            self._usage[counter] = Usage(limit, counter, now, 1)
 
     def _flush(self) -> None:
         """Report the usage. If control is unreachable, only this node has counted it."""

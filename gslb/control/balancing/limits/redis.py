@@ -2,7 +2,8 @@
 
 Each batch is one call of a Lua script, which uses the clock of Redis. Each counter is one number,
 which expires as soon as it has no effect: the time at which a token bucket is full, or the requests
-in one window.
+in one window. The entries of a batch are joined into one argument, and its results into one reply,
+because each separate item takes redis-py several microseconds.
 """
 
 from __future__ import annotations
@@ -21,11 +22,11 @@ _ADD_SCRIPT = """
 local clock = redis.call('TIME')
 local now = clock[1] + clock[2] / 1000000
 local nodes = tonumber(ARGV[1])
+local entries = string.gmatch(ARGV[2], '(%S+) (%S+) (%S+) (%S+) (%S+)')
 local totals = {}
 
 for index, key in ipairs(KEYS) do
-    local algorithm, rate, burst, requests, age = string.match(
-        ARGV[index + 1], '(%S+) (%S+) (%S+) (%S+) (%S+)')
+    local algorithm, rate, burst, requests, age = entries()
     local value = tonumber(redis.pcall('GET', key)) or 0
     if not (value >= 0 and value < 1e12) then value = 0 end
 
@@ -45,7 +46,7 @@ for index, key in ipairs(KEYS) do
     redis.call('SET', key, string.format('%.6f', value), 'EX', math.ceil(ttl) + 1)
     totals[index] = string.format('%.6f', total)
 end
-return totals
+return table.concat(totals, ' ')
 """
 
 
@@ -83,13 +84,13 @@ class RedisLimits(RedisEndpoint):
         """
         keys = [self._key_prefix + usage.counter for _, usage in batch]
         entries = [
-            f"{limit.algorithm} {limit.rate} {limit.burst} {usage.requests} {now - usage.since}"
+            f"{limit.algorithm} {limit.rate} {limit.burst} {usage.requests} {now - usage.since:.6f}"
             for limit, usage in batch
         ]
-        return await self._with_timeout(self._run_script(keys, [str(nodes), *entries]))
+        return await self._with_timeout(self._run_script(keys, [str(nodes), " ".join(entries)]))
 
     async def _run_script(self, keys: Sequence[bytes], arguments: Sequence[str]) -> list[float]:
-        totals = [float(reply) for reply in await self._script(keys, arguments)]
+        totals = list(map(float, (await self._script(keys, arguments)).split()))
         if len(totals) != len(keys) or not all(map(math.isfinite, totals)):
             raise ValueError("the reply doesn't have one number for each key")
         return totals
