@@ -361,9 +361,11 @@ def _drop_expired(table: OrderedDict[bytes, tuple[str, int]], now: int) -> None:
 
     Otherwise it would grow to its limit in every process, however few sessions are in use.
     """
-    for key, (_, until) in list(islice(table.items(), 2)):
-        if until < now:
-            del table[key]
+    for _ in range(2):
+        oldest = next(iter(table), None)
+        if oldest is None or table[oldest][1] >= now:
+            return
+        del table[oldest]
 
 
 class StickTable:

@@ -155,7 +155,11 @@ class SessionLookups:
 
     def _expire_soon(self, lookups: Sequence[Lookup]) -> None:
         """Expire lookups after READ_S, so that a busy worker can first read a waiting answer."""
-        self._runtime.loop.call_later(READ_S, self._expire, lookups)
+        if any(map(self._is_pending, lookups)):
+            self._runtime.loop.call_later(READ_S, self._expire, lookups)
+
+    def _is_pending(self, lookup: Lookup) -> bool:
+        return self._lookups.get((lookup.pool, lookup.key)) is lookup
 
     def _expire(self, lookups: Sequence[Lookup]) -> None:
         """Let the algorithm decide for the lookups that got no answer in time."""
@@ -179,9 +183,7 @@ class SessionLookups:
 
     def _give_up(self, lookups: Sequence[Lookup], result: str) -> bool:
         """Resume the requests of unanswered lookups, and return whether there were any."""
-        unanswered = [
-            lookup for lookup in lookups if self._lookups.get((lookup.pool, lookup.key)) is lookup
-        ]
+        unanswered = list(filter(self._is_pending, lookups))
         for lookup in unanswered:
             del self._lookups[lookup.pool, lookup.key]
             self._resume(lookup, result)

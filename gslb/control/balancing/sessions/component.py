@@ -13,7 +13,7 @@ import contextlib
 import logging
 import math
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -235,29 +235,28 @@ class SessionSync(Component):
                 self._publisher.send_to(other, message)
 
         if self._store is not None:
-            self._store.write(
-                [
-                    self._make_record(message.pool, table, key, server, now)
-                    for key, server in message.entries
-                ]
-            )
+            sessions = ((key, server, now) for key, server in message.entries)
+            self._store.write(self._make_records(message.pool, sessions))
 
-    def _make_record(
-        self, pool: str, table: StickTable, key: bytes, server: str, at: int
-    ) -> SessionRecord:
-        """Return the Redis record for a session that was renewed at the Unix time `at`."""
+    def _make_records(
+        self, pool: str, sessions: Iterable[tuple[bytes, str, int]]
+    ) -> list[SessionRecord]:
+        """Return the Redis records for sessions, which are as in `_newest_sessions`."""
         # `_open_store` has already loaded this module.
         from gslb.control.balancing.sessions.records import SessionRecord  # noqa: PLC0415 - see above
 
         region = self._context.region
-        return SessionRecord(pool, key.hex(), region, server, at, at + table.sticky.kept_s)
+        kept_s = self._tables[pool].sticky.kept_s
+        return [
+            SessionRecord(pool, key.hex(), region, server, at, at + kept_s)
+            for key, server, at in sessions
+        ]
 
     def _all_records(self) -> list[SessionRecord]:
         """Return the records of this node's sessions, for a Redis that has lost them."""
+        newest = self._newest_sessions().items()
         return [
-            self._make_record(name, self._tables[name], *session)
-            for name, sessions in self._newest_sessions().items()
-            for session in sessions
+            record for name, sessions in newest for record in self._make_records(name, sessions)
         ]
 
     # Lookups

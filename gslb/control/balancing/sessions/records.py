@@ -32,33 +32,37 @@ _VALUE_FIELDS = "region", "server", "at", "expires"  # the others are in the nam
 # SET is the first write, because a full Redis refuses only the first write of a script.
 _WRITE_SCRIPT = f"""
 local index, limit, last = KEYS[1], tonumber(ARGV[1]), 0
+local now = tonumber(redis.call('TIME')[1])
+local expiries = {{}}
 for position = 2, #KEYS do
-    local key, value, ttl_s, at = KEYS[position], unpack(ARGV, position * 3 - 4, position * 3 - 2)
+    local key, ttl_s, at, value = KEYS[position], string.match(ARGV[position], '(%S+) (%S+) (.*)')
     local there = redis.pcall('GETRANGE', key, 0, {RECORD_MAX_BYTES - 1})
-    local readable, old = pcall(cjson.decode, type(there) == 'string' and there or '')
+    local readable, old
+    if type(there) == 'string' and there ~= '' then readable, old = pcall(cjson.decode, there) end
     if not (readable and type(old) == 'table' and type(old.at) == 'number'\
  and old.at > tonumber(at)) then
         redis.call('SET', key, value, 'EX', ttl_s)
     end
+    expiries[position] = string.format('%d', now + ttl_s)
+    last = math.max(last, tonumber(ttl_s))
 end
 if redis.call('TYPE', index).ok ~= 'zset' then redis.call('DEL', index) end
-local now = tonumber(redis.call('TIME')[1])
 redis.call('ZREMRANGEBYSCORE', index, '-inf', now)
-for position = 2, #KEYS do
-    local ttl_s = tonumber(ARGV[position * 3 - 3])
-    redis.call('ZADD', index, now + ttl_s, KEYS[position])
-    last = math.max(last, ttl_s)
-end
+for position = 2, #KEYS do redis.call('ZADD', index, expiries[position], KEYS[position]) end
 if redis.call('PTTL', index) < last * 1000 then redis.call('PEXPIRE', index, last * 1000) end
 return #redis.call('ZREVRANGE', index, limit, limit)
 """
 
-# Like MGET, but returns '' for a value of another type, and truncates a value that is too long.
+# Returns the name and the value of each key that has a string, which is truncated if it is too long.
+# Most keys that are looked up are new, and each item of a reply takes redis-py several microseconds.
 _READ_SCRIPT = f"""
 local found = {{}}
-for position, key in ipairs(KEYS) do
-    local value = redis.pcall('GETRANGE', key, 0, {RECORD_MAX_BYTES - 1})
-    found[position] = type(value) == 'string' and value or ''
+for position = 2, #KEYS do
+    local value = redis.pcall('GETRANGE', KEYS[position], 0, {RECORD_MAX_BYTES - 1})
+    if type(value) == 'string' and value ~= '' then
+        found[#found + 1] = KEYS[position]
+        found[#found + 1] = value
+    end
 end
 return found
 """
@@ -118,7 +122,7 @@ class RedisSessions(RedisEndpoint):
             ttl_s = max(1, record.expires - record.at)
             keys.append(f"{self._index_key}:{name}")
             signed = self._signer.sign(f"{SESSIONS}:{name}", json.dumps(value).encode())
-            arguments += [signed, str(ttl_s).encode(), str(record.at).encode()]
+            arguments.append(b"%d %d %b" % (ttl_s, record.at, signed))
         if await self._with_timeout(self._write_script(keys, arguments)):
             removal = self._remove_sessions(self._records_max, TRIM_MAX)
             await self._within(TRIM_TIMEOUT_S, "trim timeout", removal)
@@ -142,10 +146,11 @@ class RedisSessions(RedisEndpoint):
     async def _read_records(
         self, keys: list[str], names: Sequence[tuple[str, str]], now: int
     ) -> list[SessionRecord | None]:
-        _, *values = await self._read_script(keys)
+        reply = await self._read_script(keys)
+        found = dict(zip(reply[::2], reply[1::2], strict=True))
         return [
-            decode(value, pool, key, self._signer, now)
-            for value, (pool, key) in zip(values, names, strict=True)
+            decode(found.get(name.encode(), b""), pool, key, self._signer, now)
+            for name, (pool, key) in zip(keys[1:], names, strict=True)
         ]
 
 
