@@ -82,7 +82,7 @@ def _is_fresh(control: list[bytes], expires: bytes, now: int) -> bool:
 
     `control` has the directives and `expires` the date, in lower case and without spaces.
     """
-    if b"no-cache" in control:
+    if not (control or expires) or b"no-cache" in control:
         return False
     lifetimes = dict(
         directive.split(b"=", 1)
@@ -92,11 +92,12 @@ def _is_fresh(control: list[bytes], expires: bytes, now: int) -> bool:
     if lifetimes:
         lifetime = lifetimes.get(b"s-maxage") or lifetimes.get(b"max-age", b"")
         return lifetime.strip(b'"0') != b""
-    with contextlib.suppress(ValueError):  # such as "0", which means expired
-        until = datetime.strptime(expires.decode("latin-1"), "%a,%d%b%Y%H:%M:%Sgmt").replace(
-            tzinfo=UTC
-        )
-        return until.timestamp() > now
+    if expires:
+        with contextlib.suppress(ValueError):  # such as "0", which means expired
+            until = datetime.strptime(expires.decode("latin-1"), "%a,%d%b%Y%H:%M:%Sgmt").replace(
+                tzinfo=UTC
+            )
+            return until.timestamp() > now
     return b"public" in control
 
 

@@ -131,6 +131,7 @@ class CookieStickiness:
 
         # A cookie names its server by a tag, which is derived from the secret. The tags of old
         # secrets are still accepted, and `_old_tags` maps them to the current ones.
+        self._tags: dict[str, bytes] = {}
         self._ids_by_tag: dict[bytes, str] = {}
         self._old_secrets: tuple[bytes, ...] = ()
         self._secrets: tuple[bytes, ...] = (secret,)
@@ -161,6 +162,7 @@ class CookieStickiness:
             self._secrets = self.secret, *old_secrets
 
             tags = {server.id: tag(self.secret, pool, server.id) for server in servers}
+            self._tags = tags
             old_ids = self._ids_by_tag
             self._ids_by_tag = {server_tag: server_id for server_id, server_tag in tags.items()}
 
@@ -227,7 +229,7 @@ class CookieStickiness:
         server = rendezvous(session.id, state.candidates(), state.weight_factors)
         if server is None:
             return NONE
-        new = moved(session, self.region, tag(self.secret, self._pool, server.id), now)
+        new = moved(session, self.region, self._tag_of(server), now)
         return self._result_for(server, new, state)
 
     def _renewed(self, session: Session, now: int) -> Session | None:
@@ -289,11 +291,15 @@ class CookieStickiness:
 
     def begin(self, server: Server, now: int, ident: bytes) -> Session:
         """Return a new session on `server`, with the random id `ident`."""
-        return Session(ident, self.region, tag(self.secret, self._pool, server.id), now)
+        return Session(ident, self.region, self._tag_of(server), now)
 
     def sealed(self, session: Session) -> bytes:
         """Return the signed value of the cookie for `session`."""
         return seal(session, self.secret, self._pool)
+
+    def _tag_of(self, server: Server) -> bytes:
+        """A reload may have removed the server while it was working on the request."""
+        return self._tags.get(server.id) or tag(self.secret, self._pool, server.id)
 
     def _server_by_tag(self, server_tag: bytes, state: PoolState) -> Server | None:
         server_id = self._ids_by_tag.get(server_tag)
@@ -341,7 +347,7 @@ class LearnedCookie(CookieStickiness):
 
     def changed(self, session: Session, server: Server, now: int) -> Session | None:
         """Return the session for a new cookie if it has moved or is due for renewal, or None."""
-        server_tag = tag(self.secret, self._pool, server.id)
+        server_tag = self._tag_of(server)
         if (session.region, session.tag) == (self.region, server_tag):
             return self._renewed(session, now)
         return moved(session, self.region, server_tag, now)
