@@ -29,7 +29,7 @@ def accept_waiting(listening: socket.socket, on_socket: OnSocket, accepts_max: i
         except OSError:
             return None
         sock.setblocking(False)
-        if sock.family != socket.AF_UNIX:
+        if isinstance(peer, tuple):  # not on a Unix socket
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         on_socket(sock, peer[0] if isinstance(peer, tuple) else "127.0.0.1")
     return accepts_max

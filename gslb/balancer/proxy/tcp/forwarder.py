@@ -17,7 +17,7 @@ import socket
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
-from functools import partial
+from functools import cache, partial
 
 from aiohappyeyeballs import start_connection
 
@@ -96,6 +96,7 @@ class Forwarder:
         self.access: AccessRule | None = None
         self.admins: tuple[HostPort, ...] = ()  # see Balancer
         self._counters: Counters | None = None
+        self._cell_of: Callable[..., int]  # `index` of the counters, which is slow without a cache
         # These pools had connections at the last sweep, so their gauges may need to be reset.
         self._counted: set[str] = set()
         self._timer: asyncio.TimerHandle | None = None  # sweeps begin with the first listener
@@ -103,6 +104,7 @@ class Forwarder:
     def swap(self, plan: Plan, counters: Counters) -> None:
         """Use a Plan for new connections from now on."""
         self._counters = counters
+        self._cell_of = cache(counters.index)
         self.limit_log.configure(counters, at_edge=False)
         self.drain.configure(plan)
         if plan.balancer is not None:
@@ -126,14 +128,14 @@ class Forwarder:
     def count(self, name: str, amount: int, **labels: str) -> None:
         """Add `amount` to the metric with this name and these labels."""
         if self._counters is not None:
-            self._counters.cells[self._counters.index(name, **labels)] += amount
+            self._counters.cells[self._cell_of(name, **labels)] += amount
 
     def connected(self, pool: str, seconds: float) -> None:
         """Count a connection that got a server after `seconds`."""
         self.count("gslb_tcp_connections_total", 1, pool=pool, result="ok")
         if self._counters is not None:
             self._counters.observe(
-                self._counters.index("gslb_tcp_connect_seconds", pool=pool), seconds
+                self._cell_of("gslb_tcp_connect_seconds", pool=pool), seconds
             )
 
     def _sweep(self) -> None:
