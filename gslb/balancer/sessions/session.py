@@ -172,15 +172,23 @@ def rendezvous(
     This is O(n) in the servers, so it is used only for new sessions and those whose server is
     unavailable. `factors` reduces the weights of the servers in slow start.
     """
-    best_score = -1.0
+    keyed = blake2b(session_id, digest_size=8)
     best = None
+    best_score = -1.0
+    best_weight = -1.0
+    best_digest = b""
     for server in servers:
-        score = _score(session_id, server.id, server.weight)
-        if factors:
-            score *= factors.get(server.id, 1.0)
+        hashed = keyed.copy()
+        hashed.update(server.id.encode())
+        digest = hashed.digest()
+        # A score grows with the digest and the weight, so most servers can't win, and need none.
+        if digest <= best_digest and server.weight <= best_weight:
+            continue
+        factor = factors.get(server.id, 1.0) if factors else 1.0
+        score = _score(digest, server.weight) * factor
         if score > best_score:
-            best_score = score
-            best = server
+            best, best_score, best_digest = server, score, digest
+            best_weight = server.weight * factor
     return best
 
 
@@ -193,7 +201,11 @@ def home(session: Session, states: Mapping[str, State], failback_s: float, now: 
     if region := lives_in(session, states, failback_s, now):
         return region
     accepting = [name for name, state in states.items() if state in _ACCEPTING]
-    return max(accepting, key=lambda name: _score(session.id, name, 1.0), default=None)
+    return max(
+        accepting,
+        key=lambda name: _score(blake2b(session.id + name.encode(), digest_size=8).digest(), 1.0),
+        default=None,
+    )
 
 
 def lives_in(
@@ -215,9 +227,8 @@ def lives_in(
     return session.region if states.get(session.region, State.DOWN) is not State.DOWN else ""
 
 
-def _score(session_id: bytes, name: str, weight: float) -> float:
-    """Return the score of a server or region in weighted rendezvous hashing."""
-    digest = blake2b(session_id + name.encode(), digest_size=8).digest()
+def _score(digest: bytes, weight: float) -> float:
+    """Return the score of a server or region from the hash of a session's id and its name."""
     return -weight / math.log((int.from_bytes(digest, "big") + 0.5) / _HASH_RANGE)
 
 

@@ -1,5 +1,6 @@
 import math
 from dataclasses import replace
+from hashlib import blake2b
 
 import pytest
 from hypothesis import given
@@ -91,6 +92,23 @@ def test_rendezvous_moves_only_the_sessions_of_what_is_lost(ident, lost_index):
     after = rendezvous(ident, left)
     assert before is not None
     assert after is before or before is SERVERS[lost_index]
+
+
+@given(
+    st.binary(max_size=200),
+    st.lists(st.tuples(st.integers(0, 5), st.sampled_from([1.0, 1.0, 0.1, 0.5])), min_size=1),
+)
+def test_rendezvous_finds_the_highest_score(ident, weights):
+    """Nodes of all versions must agree on this formula."""
+    servers = [Server(f"s{n}", "a", 1, weight=weight) for n, (weight, _) in enumerate(weights)]
+    factors = {f"s{n}": factor for n, (_, factor) in enumerate(weights) if factor < 1}
+
+    def score(server):
+        digest = blake2b(ident + server.id.encode(), digest_size=8).digest()
+        share = (int.from_bytes(digest) + 0.5) / 2**64
+        return -server.weight / math.log(share) * factors.get(server.id, 1.0)
+
+    assert rendezvous(ident, servers, factors) is max(servers, key=score)
 
 
 def test_rendezvous_goes_by_weight():
