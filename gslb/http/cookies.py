@@ -12,6 +12,9 @@ from gslb.http.request import COOKIE_LINE
 from gslb.model import Sticky
 
 NAMES_MAX = 256
+_SEMICOLON = ord(";")
+_NAME_BYTES = len("\nCookie:")
+_begins_cookie_line = re.compile(rb"\n(?i:cookie): [^;\s]").match
 _SET_COOKIE = re.compile(rb"\n(?i:set-cookie):([^\r\n]*+)")
 _EXPIRED = re.compile(rb"max-age=(?:0|-[0-9]++)|expires=thu,01-?jan-?1970.*+")  # without spaces
 _CACHING_FIELD = re.compile(
@@ -44,6 +47,41 @@ def without_cookie(message: bytes, name: bytes) -> bytes:
             copied_to = line.end()
     pieces.append(message[copied_to:])
     return b"".join(pieces)
+
+
+@lru_cache(NAMES_MAX)
+def _mention(name: bytes) -> re.Pattern[bytes]:
+    """Return a pattern for all that may be this cookie. The group is a value as browsers send it."""
+    # It begins with the name, because the engine skips quickly to a literal prefix.
+    text = re.escape(name)
+    return re.compile(rb"%b(?<=[;: \t]%b)(?:=([\w-]++)(?=\r|; [^;\s])|(?![^=;\s]))" % (text, text))
+
+
+def take_cookie(message: bytes, name: bytes) -> tuple[bytes, bytes] | None:
+    """Return the value of our cookie and the result of `without_cookie`, but parse no other cookie.
+
+    Returns None unless the request has this cookie exactly once, and in the form of RFC 6265 §4.2.
+    """
+    search = _mention(name).search
+    head_end = message.find(b"\r\n\r\n") + 1
+    found = search(message, 0, head_end)
+    if found is None:
+        return None
+    start, end = found.span()
+    line = message.rfind(b"\n", 0, start)
+    if not (found[1] and _begins_cookie_line(message, line)) or search(message, end, head_end):
+        return None
+
+    pairs = line + _NAME_BYTES
+    if message[start - 2 : start] == b"; ":
+        parts = message[:line], message[pairs : start - 2] + message[end:]
+    elif start != pairs + 1:
+        return None
+    elif message[end] == _SEMICOLON:
+        parts = message[:line], message[end + 1 :]
+    else:
+        return found[1], message[: line - 1] + message[end:]
+    return found[1], b"\nCookie:".join(parts)
 
 
 def set_cookie(sticky: Sticky, value: bytes, *, secure: bool) -> bytes:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import os
-import re
 from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
@@ -34,25 +33,19 @@ from gslb.balancer.sessions.stickiness import (
     SessionLookup,
     StickTable,
 )
-from gslb.http.cookies import cookie_set_by, set_cookie, with_cookie, without_cookie
+from gslb.http.cookies import cookie_set_by, set_cookie, take_cookie, with_cookie, without_cookie
 from gslb.http.request import Request
 from gslb.model import Balancer, Server
 
-# The limits of a worker's cache of Cookie lines.
-LINES_MAX = 16_384
-LINES_BYTES_MAX = 4 << 20
+SETTLED_MAX = 16_384  # valid cookies in a worker's cache
 AFTER_DRILL_S = 5.0  # the drilled region may learn of the end this much later
 
-_find_cookie_line = re.compile(rb"\r\n(?i:cookie):[^\r]*+").search
-_HEAD_END = b"\r\n\r\n"
 
-
-class _SettledLine(NamedTuple):
-    """What `pick` has found for a Cookie line whose session stays as it is."""
+class _Settled(NamedTuple):
+    """What `pick` has found for a cookie whose session stays as it is."""
 
     session: SessionLookup
     server_id: str
-    forwarded: bytes  # the line without our cookie
     until: float  # see `settled_until`
 
 
@@ -80,8 +73,7 @@ class StickySessions:
 
     def configure(self, balancer: Balancer, pools: Mapping[str, ProxyPool]) -> None:
         forget_verified()
-        self._settled: dict[tuple[ProxyPool, bytes], _SettledLine] = {}
-        self._settled_bytes = 0
+        self._settled: dict[tuple[ProxyPool, bytes], _Settled] = {}  # by the cookie's value
         self._pools = pools
         self._pools_with_own_route = {route.pool for route in balancer.routes if route.pool}
 
@@ -131,32 +123,29 @@ class StickySessions:
         return bool(pool.state.usable)
 
     def pick_cached(self, exchange: HttpExchange) -> None:
-        """Like `pick`, with a cache by the Cookie line. No step may have changed that line."""
-        request = exchange.request
-        message = request.message
-        head_end = message.find(_HEAD_END)
-        found = _find_cookie_line(message, 0, head_end)
-        if found is None or _find_cookie_line(message, found.end(), head_end):
+        """Like `pick`, with a cache by our cookie. No step may have changed the request's cookies."""
+        pool = exchange.pool
+        rule = pool.stickiness
+        if not isinstance(rule, CookieStickiness) or not (
+            taken := take_cookie(exchange.request.message, rule.name)
+        ):
             self.pick(exchange)
             return
 
-        pool = exchange.pool
-        line = found[0]
-        settled = self._settled.get((pool, line))
+        value, message = taken
+        settled = self._settled.get((pool, value))
         if settled is not None and self._runtime.wall_s < settled.until:
             server = pool.state.session_server(settled.server_id)
             if server is not None and not pool.is_taken(server.id):
-                message = message[: found.start()] + settled.forwarded + message[found.end() :]
                 exchange.session_resumed(settled.session, server, message)
                 return
 
         self.pick(exchange)
-        self._remember(exchange, line)
+        self._remember(exchange, rule, value)
 
-    def _remember(self, exchange: HttpExchange, line: bytes) -> None:
-        rule = exchange.pool.stickiness
+    def _remember(self, exchange: HttpExchange, rule: CookieStickiness, value: bytes) -> None:
         found = exchange.session
-        if not isinstance(rule, CookieStickiness) or found.server is None or found.sets_cookie:
+        if found.server is None or found.sets_cookie:
             return
         session = rule.read(exchange, self._runtime.wall_s)
         assert session is not None
@@ -164,12 +153,9 @@ class StickySessions:
         if until <= self._runtime.wall_s:
             return
 
-        self._settled_bytes += len(line)
-        if len(self._settled) >= LINES_MAX or self._settled_bytes > LINES_BYTES_MAX:
+        if len(self._settled) >= SETTLED_MAX:
             self._settled.clear()
-            self._settled_bytes = len(line)
-        forwarded = without_cookie(line + _HEAD_END, rule.name).removesuffix(_HEAD_END)
-        self._settled[exchange.pool, line] = _SettledLine(found, found.server.id, forwarded, until)
+        self._settled[exchange.pool, value] = _Settled(found, found.server.id, until)
 
     def pick(self, exchange: HttpExchange, guest: str = "") -> None:
         """Set `exchange.server` to the server of its session. The algorithm picks for a new session.

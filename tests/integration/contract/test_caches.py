@@ -38,6 +38,7 @@ CONFIGURED = {
     "gslb.common.linux._libc",
     "gslb.common.patterns.wildcard_matcher",
     "gslb.edge.dns.transfers.agreement._is_valid",  # the addresses of configured targets
+    "gslb.http.cookies._mention",
     "gslb.http.cookies._pair",
     "gslb.http.cookies._set",
     "gslb.http.request._cookie",

@@ -1,10 +1,10 @@
 import http.cookies
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gslb.http.cookies import cookie_set_by, set_cookie, with_cookie, without_cookie
+from gslb.http.cookies import cookie_set_by, set_cookie, take_cookie, with_cookie, without_cookie
 from gslb.http.request import Request
 from gslb.http.request_head import parse_request
 from gslb.model import Sticky
@@ -106,3 +106,31 @@ def test_no_shared_cache_gives_a_session_to_others(fields, shown):
         "as it is": b"Set-Cookie: gslb=x\r\n",
     }
     assert rewritten == head[:-2] + added.get(shown, b"") + b"\r\n"
+
+
+@pytest.mark.parametrize("pairs", [b"gslb=x", b"gslb=x; a=1", b"a=gslb; gslb=x; gslb2=1; agslb=2"])
+def test_a_cookie_as_browsers_send_it_is_taken(pairs):
+    message = HEAD % b"Referer: https://gslb.example/?gslb=1\r\ncookie: %b\r\n" % pairs
+    assert take_cookie(message, b"gslb") == (b"x", without_cookie(message, b"gslb"))
+
+
+PAIRS = st.sampled_from(
+    [b"gslb=x"] * 3 + [b"a=1", b"gslb", b"gslb =y", b"a= gslb=y", b"a:gslb=y", b""]
+)
+SEPARATORS = st.sampled_from([b"; "] * 4 + [b";", b" ; ", b";\t", b";  ", b" ", b", "])
+LINES = st.tuples(
+    st.sampled_from([b"Cookie: ", b"cookie: ", b"Cookie:", b"Cookie:  ", b"X-Cookie: "]),
+    PAIRS,
+    st.lists(st.tuples(SEPARATORS, PAIRS).map(b"".join), max_size=2).map(b"".join),
+    st.just(b"\r\n"),
+).map(b"".join)
+
+
+@settings(max_examples=500)
+@given(st.lists(LINES, min_size=1, max_size=2), st.sampled_from([b"X: y\r\n", b""]))
+def test_taking_a_cookie_is_the_same_as_reading_and_removing_it(lines, last):
+    head = b"GET / HTTP/1.1\r\nHost: a\r\n" + b"".join(lines) + last + b"\r\n"
+    message = head + b"\r\nCookie: gslb=body\r\n"
+    if taken := take_cookie(message, b"gslb"):
+        assert [taken[0]] == Request(b"GET", "a", b"/", head, b"").cookies(b"gslb")
+        assert taken[1] == without_cookie(message, b"gslb")

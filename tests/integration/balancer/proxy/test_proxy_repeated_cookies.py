@@ -1,4 +1,4 @@
-"""A connection that repeats its Cookie line: its session is remembered, and all is as if it had been read again."""
+"""A client that repeats our cookie: its session is remembered, and all is as if it had been read again."""
 
 import math
 import random
@@ -169,7 +169,7 @@ def test_settled_until_is_the_earlier_of_cookie_renewal_and_failback():
 
 
 async def test_more_users_than_the_cache_holds(start, backend, browse, monkeypatch):
-    monkeypatch.setattr("gslb.balancer.proxy.sticky.LINES_BYTES_MAX", 4_000)
+    monkeypatch.setattr("gslb.balancer.proxy.sticky.SETTLED_MAX", 2)
     backends = [await backend() for _ in range(4)]
     running = await start(plan(backends))
     proxy = await browse(running.port)
@@ -178,3 +178,16 @@ async def test_more_users_than_the_cache_holds(start, backend, browse, monkeypat
         assert await proxy.ask(user, 2) == {}
         assert 1 <= len(running.proxy.sticky._settled) <= 2
     assert heard(backends) == [5] * 4
+
+
+async def test_other_cookies_may_change_with_each_request(start, backend, browse):
+    backends = [await backend() for _ in range(2)]
+    running = await start(plan(backends))
+    browser = await browse(running.port)
+    cookies = await browser.ask({})
+    for number in range(4):
+        assert await browser.ask({"a": str(number)} | cookies | {"z": "1"}) == {}
+    [home] = [server for server in backends if server.heads]
+    sent = [fields_of(head)["cookie"] for head in home.heads[1:]]
+    assert sent == [f"a={number}; z=1" for number in range(4)]
+    assert len(running.proxy.sticky._settled) == 1
