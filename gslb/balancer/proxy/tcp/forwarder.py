@@ -134,9 +134,7 @@ class Forwarder:
         """Count a connection that got a server after `seconds`."""
         self.count("gslb_tcp_connections_total", 1, pool=pool, result="ok")
         if self._counters is not None:
-            self._counters.observe(
-                self._cell_of("gslb_tcp_connect_seconds", pool=pool), seconds
-            )
+            self._counters.observe(self._cell_of("gslb_tcp_connect_seconds", pool=pool), seconds)
 
     def _sweep(self) -> None:
         self._timer = self.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
