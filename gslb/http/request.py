@@ -86,7 +86,9 @@ class Request:
 
     def header(self, name: bytes) -> bytes | None:
         """Return the value of a field, with several lines joined (RFC 9110 §5.3), or None."""
-        values = _field(name).findall(self.head)
+        values: list[bytes] = _field(name).findall(self.head)
+        if len(values) == 1:
+            return values[0].rstrip(b" \t")
         return b", ".join([value.rstrip(b" \t") for value in values]) if values else None
 
     def cookies(self, name: bytes) -> list[bytes]:

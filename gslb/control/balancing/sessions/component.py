@@ -279,10 +279,11 @@ class SessionSync(Component):
                 records = await self._read_records([(pool, key.hex()) for _, pool, key in batch])
 
                 # Group the results, so that each worker gets one message for each pool.
+                now = int(self._unix_s())
                 answers: dict[tuple[int, str], list[tuple[bytes, str, str]]] = {}
                 for (slot, pool, key), record in zip(batch, records, strict=True):
                     answers.setdefault((slot, pool), []).append(
-                        (key, *self._locate(pool, key, record))
+                        (key, *self._locate(pool, key, record, now))
                     )
 
                 for (slot, pool), entries in answers.items():
@@ -299,7 +300,9 @@ class SessionSync(Component):
                 return await self._store.read(names, int(self._unix_s()))
         return [None] * len(names)
 
-    def _locate(self, pool: str, key: bytes, record: SessionRecord | None) -> tuple[str, str]:
+    def _locate(
+        self, pool: str, key: bytes, record: SessionRecord | None, now: int
+    ) -> tuple[str, str]:
         """Find a session in this node's table or in its record, whichever is newer.
 
         Returns:
@@ -309,7 +312,7 @@ class SessionSync(Component):
         # The local entry counts only if it was renewed after the record.
         table = self._tables.get(pool)
         since = 0 if record is None else record.at + 1
-        server = table.server_of(key, int(self._unix_s()), since) if table is not None else None
+        server = table.server_of(key, now, since) if table is not None else None
         if server is not None or record is None:
             return "", server or ""
 

@@ -11,6 +11,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from functools import cache
+from operator import attrgetter
 from typing import NamedTuple
 
 from pydantic import StrictInt
@@ -27,6 +29,7 @@ TRIM_MAX = 1000  # records that one batch removes: more than it adds
 TRIM_TIMEOUT_S = 5.0  # for two round trips with that many keys, at any distance
 RECORD_MAX_BYTES = 1024  # longer records are ignored
 _VALUE_FIELDS = "region", "server", "at", "expires"  # the others are in the name of a record
+_values_of = attrgetter(*_VALUE_FIELDS)
 
 # Writes records without overwriting newer ones, and returns 1 if there are more than the limit now.
 # SET is the first write, because a full Redis refuses only the first write of a script.
@@ -116,12 +119,12 @@ class RedisSessions(RedisEndpoint):
         """Write a batch, and remove records beyond the limit. Raises StoreUnavailable."""
         keys = [self._index_key]
         arguments = [str(self._records_max).encode()]
+        encoded = cache(_encoded)  # most records of a batch differ only in their names
         for record in records:
-            value = {field: getattr(record, field) for field in _VALUE_FIELDS}
             name = f"{record.pool}:{record.key}"
             ttl_s = max(1, record.expires - record.at)
             keys.append(f"{self._index_key}:{name}")
-            signed = self._signer.sign(f"{SESSIONS}:{name}", json.dumps(value).encode())
+            signed = self._signer.sign(f"{SESSIONS}:{name}", encoded(_values_of(record)))
             arguments.append(b"%d %d %b" % (ttl_s, record.at, signed))
         if await self._with_timeout(self._write_script(keys, arguments)):
             removal = self._remove_sessions(self._records_max, TRIM_MAX)
@@ -152,6 +155,10 @@ class RedisSessions(RedisEndpoint):
             decode(found.get(name.encode(), b""), pool, key, self._signer, now)
             for name, (pool, key) in zip(keys[1:], names, strict=True)
         ]
+
+
+def _encoded(values: tuple[str, str, int, int]) -> bytes:
+    return json.dumps(dict(zip(_VALUE_FIELDS, values, strict=True))).encode()
 
 
 def decode(data: bytes, pool: str, key: str, signer: Signer, now: int) -> SessionRecord | None:
