@@ -13,7 +13,6 @@ replaces it.
 from __future__ import annotations
 
 import ssl
-import time
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from typing import NamedTuple
@@ -34,10 +33,12 @@ class SessionCache:
 
     Args:
         clock: Returns monotonic seconds.
+        wall_clock: Returns the Unix time.
     """
 
-    def __init__(self, clock: Callable[[], float]) -> None:
+    def __init__(self, clock: Callable[[], float], wall_clock: Callable[[], float]) -> None:
         self._clock = clock
+        self.wall_clock = wall_clock
         self._entries: OrderedDict[Hashable, _Entry] = OrderedDict()
 
     def clear(self) -> None:
@@ -94,7 +95,7 @@ class Resumption:
         lifetime_s = SESSION_LIFETIME_S
         if certificate := connection.getpeercert():  # empty unless it was verified
             expires = ssl.cert_time_to_seconds(str(certificate["notAfter"]))
-            lifetime_s = min(lifetime_s, expires - time.time())
+            lifetime_s = min(lifetime_s, expires - self._cache.wall_clock())
         self._cache.store(self._key, session, lifetime_s)
 
     def suspend(self) -> None:

@@ -89,7 +89,7 @@ class Connector:
         self._secrets = TlsSecrets()
         # These are the contexts of the current Plan, by their protocol in ALPN.
         self._contexts: dict[str, dict[ServerTls, ssl.SSLContext]] = {HTTP: {}, HTTP2: {}}
-        self._sessions = SessionCache(runtime.clock)
+        self._sessions = SessionCache(runtime.clock, runtime.wall_clock)
         self._is_closed = False
         self._close_idle = close_idle
         self.dead_peers = DeadPeerDetector()

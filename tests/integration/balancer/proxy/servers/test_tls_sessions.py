@@ -185,15 +185,16 @@ async def test_a_new_client_certificate_is_presented_at_once(
 @both_versions
 @pytest.mark.parametrize(("valid_s", "lifetime_s"), [(86_400, 300), (200, 200)])
 async def test_resuming_does_not_put_off_the_next_verification(
-    server_for, proxy_for, authority, version, valid_s, lifetime_s, monkeypatch
+    server_for, proxy_for, authority, version, valid_s, lifetime_s
 ):
     issued = authority.issue(WWW, days=valid_s / 86_400)
     issued_at = time.time()
-    monkeypatch.setattr(time, "time", lambda: issued_at)
     server = await server_for(version, issued)
     running = await proxy_for(server)
+    cache = running.proxy.connector._sessions
+    cache.wall_clock = lambda: issued_at
     for now in (0, lifetime_s - 90, lifetime_s + 1, lifetime_s + 2):
-        running.proxy.connector._sessions._clock = lambda now=now: now
+        cache._clock = lambda now=now: now
         assert await statuses(running, 1) == [200]
     assert server.resumed == [False, True, False, True]
 
