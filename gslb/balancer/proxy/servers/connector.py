@@ -365,8 +365,7 @@ class Connector:
             error = await handshake.outcome
         except BaseException:
             transport.abort()
-            if not is_surplus():
-                handshake.suspend_resumption()
+            handshake.suspend_resumption()  # a server may hang on a session
             raise
         if error is None:
             return
@@ -694,6 +693,7 @@ class _ServerHandshake(TlsHandshake):
 
     def _run_unless_surplus(self, step: Task) -> None:
         if self._is_surplus():
+            self.resumption = None  # it hasn't failed
             self.outcome.cancel()
             return
         try:

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.balancer.proxy.servers.connector import _Dial
 from gslb.control.health.server_monitor import _probe_target
 from gslb.health.checks.http import HttpCheck
 from gslb.health.probing.prober import Prober
@@ -17,6 +18,7 @@ from gslb.http.tls.loader import read_pair
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import Connections, HealthCheck, KeyPair, ListenTls, ServerTls, Timeouts
 from tests.integration.balancer.proxy.frontdoor_cluster import WWW, request
+from tests.support.clocks.async_wait import until
 from tests.support.http import http2_server
 from tests.support.proxy.proxy_harness import (
     OK,
@@ -113,6 +115,23 @@ async def test_http2_resumes(server_for, proxy_for, version):
     server.tls.set_alpn_protocols(["h2"])
     assert await statuses(await proxy_for(server, http2=True), 3) == [200] * 3
     assert server.resumed == [False, True, True]
+
+
+async def test_a_handshake_that_a_burst_no_longer_needs_is_no_failure(
+    server_for, proxy_for, monkeypatch
+):
+    server = await server_for()
+    running = await proxy_for(server)
+    await statuses(running, 1)
+    with monkeypatch.context() as patch:
+        # Another request takes the idle connection right after the handshake was given up for it.
+        answers = [True]
+        patch.setattr(_Dial, "is_surplus", lambda _: answers and answers.pop())
+        [connections] = running.proxy.pools["web"].connections.values()
+        running.proxy.connector.connect(connections, None)
+        await until(lambda: not answers and not connections.open)
+    assert await statuses(running, 1) == [200]
+    assert server.resumed == [False, True]
 
 
 async def test_a_region_resumes(start, backend, proxy_for, authority):
