@@ -87,6 +87,8 @@ def _start_nginx(backends: Backends) -> None:
             location /cookies {{ {" ".join([*cookies, *fields])} {small} }}
             location /close {{ keepalive_timeout 0; {small} }}
             location /cached {{ return 304; }}
+            location /moved {{ return 302 https://$host/new; }}
+            location /private {{ add_header WWW-Authenticate Bearer always; return 401; }}
             location /missing {{ return 404; }}
             location /preflight {{
                 add_header Access-Control-Allow-Origin $http_origin;

@@ -20,6 +20,12 @@ BROWSER = {
     "Accept-Language": "en-GB,en;q=0.5",
     "Accept-Encoding": "gzip, deflate, br, zstd",
 }
+WEBSOCKET = {
+    "Connection": "Upgrade",
+    "Upgrade": "websocket",
+    "Sec-WebSocket-Version": "13",
+    "Sec-WebSocket-Key": "AAECAwQFBgcICQoLDA0ODw==",
+}
 LAST_CHUNK = b"0\r\n\r\n"
 _LENGTH = re.compile(rb"\r\ncontent-length: (\d+)")
 
@@ -73,6 +79,7 @@ class Response:
 
 
 OK = Response()
+SWITCHED = Response(101, has_body=False)
 
 
 def _receive(sock: socket.socket) -> bytes:
@@ -169,19 +176,13 @@ def tcp_connections(target: Target) -> None:
 
 def websocket_messages(size: int, count: int, connections: int) -> Load:
     """Messages that come back. `size` is under 126 bytes or over 64 KiB."""
-    upgrade = {
-        "Connection": "Upgrade",
-        "Upgrade": "websocket",
-        "Sec-WebSocket-Version": "13",
-        "Sec-WebSocket-Key": "AAECAwQFBgcICQoLDA0ODw==",
-    }
     head = bytes([0x82, 0x80 | size]) if size < 126 else b"\x82\xff" + struct.pack("!Q", size)
     frame = head + bytes(4 + size)  # with its mask
 
     def load(target: Target) -> None:
         with target.connections(connections) as socks:
-            openings = [request(f"/socket/{size}", upgrade)] * connections
-            _exchange(socks, openings, Response(101, has_body=False))
+            openings = [request(f"/socket/{size}", WEBSOCKET)] * connections
+            _exchange(socks, openings, SWITCHED)
             with target.measuring(count):
                 for _ in range(count // connections):
                     _echo(socks, frame, len(head) + size)

@@ -65,6 +65,7 @@ def setups(backends: Backends) -> dict[str, Setup]:
         "tcp": Setup(backends.at(backends.echo), "tcp", nginx=None, caddy=None),
         "proxy-protocol": Setup(web, proxy_protocol=True, caddy=None),
         "compression": _compression(web),
+        "compression-node": _compression(node),
         **{f"paths-{count}": _paths(web, count) for count in (10, 1000)},
         **{f"patterns-{count}": _patterns(web, count) for count in (50, 1000)},
         "hosts-1000": _hosts(web, 1000),
@@ -80,7 +81,9 @@ def setups(backends: Backends) -> dict[str, Setup]:
         "sticky-key": _sticky_key(web, redis=False),
         "sticky-key-redis": _sticky_key(web, redis=True),
         **{f"cdn-{count}": _cdn(web, count) for count in (2, 200)},
+        "cdn-own-field": _cdn_with_own_field(web),
         "servers-200": Setup(backends.many(200), pool={"health": "none"}),
+        "least-connections-200": _least_connections(backends.many(200)),
         "hash-200": _hash(backends.many(200)),
         "frontdoor": Setup(https, "https", tls=True, frontdoor="proxy"),
         "frontdoor-redirect": Setup(
@@ -303,6 +306,30 @@ def _cdn(web: Sequence[str], count: int) -> Setup:
         nginx=Nginx(f"{nginx} real_ip_header X-Forwarded-For; real_ip_recursive on;"),
         haproxy=HAProxy([*acl, "http-request set-src hdr_ip(x-forwarded-for) if cdn"]),
         caddy=Caddy(reverse_proxy={"trusted_proxies": networks}),
+    )
+
+
+def _cdn_with_own_field(web: Sequence[str]) -> Setup:
+    nginx = " ".join(f"set_real_ip_from {network};" for network in CDN_NETWORKS)
+    set_source = "http-request set-src hdr_ip(cf-connecting-ip) if cdn"
+    return Setup(
+        web,
+        balancer={"trusted_proxies": CDN_NETWORKS, "real_ip_header": "CF-Connecting-IP"},
+        nginx=Nginx(f"{nginx} real_ip_header CF-Connecting-IP;"),
+        haproxy=HAProxy([f"acl cdn src {' '.join(CDN_NETWORKS)}", set_source]),
+        caddy=None,
+    )
+
+
+def _least_connections(servers: Sequence[str]) -> Setup:
+    return Setup(
+        servers,
+        pool={"health": "none", "algorithm": "least_connections"},
+        nginx=Nginx(upstream="least_conn;"),
+        haproxy=HAProxy(backend=["balance leastconn"]),
+        caddy=Caddy(
+            reverse_proxy={"load_balancing": {"selection_policy": {"policy": "least_conn"}}}
+        ),
     )
 
 

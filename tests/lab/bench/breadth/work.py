@@ -8,6 +8,8 @@ from urllib.parse import quote
 
 from tests.lab.bench.breadth.clients import (
     LAST_CHUNK,
+    SWITCHED,
+    WEBSOCKET,
     Response,
     fresh,
     kept,
@@ -79,9 +81,17 @@ def _keyed(keys: int) -> Callable[[random.Random], bytes]:
     return lambda rng: request(fields={"X-Key": f"user{rng.randrange(keys)}"})
 
 
+def _address(rng: random.Random) -> str:
+    return f"10.{rng.randrange(256)}.{rng.randrange(256)}.{rng.randrange(1, 255)}"
+
+
 def _from_cdn(rng: random.Random) -> bytes:
-    client = f"10.{rng.randrange(256)}.{rng.randrange(256)}.{rng.randrange(1, 255)}"
-    return request(fields={"X-Forwarded-For": client, "X-Forwarded-Proto": "https"})
+    return request(fields={"X-Forwarded-For": _address(rng), "X-Forwarded-Proto": "https"})
+
+
+def _from_cdn_with_own_field(rng: random.Random) -> bytes:
+    client = dict.fromkeys(("CF-Connecting-IP", "X-Forwarded-For"), _address(rng))
+    return request(fields=client | {"X-Forwarded-Proto": "https", "CF-Ray": _hex(rng, 16)})
 
 
 def _compressed(file: str, codings: str, count: int) -> Load:
@@ -122,6 +132,8 @@ WORK: dict[str, dict[str, Load]] = {
         "20 response fields": kept(request("/cookies")),
         "a long, encoded URL": kept(_search),
         "304": kept(request("/cached", {"If-None-Match": '"a"'}), Response(304, has_body=False)),
+        "a server's redirect": kept(request("/moved"), REDIRECT),
+        "401": kept(request("/private"), Response(401)),
         "404": kept(request("/missing"), Response(404)),
         "HEAD": kept(request("/1m", method="HEAD"), Response(has_body=False)),
         "a range of a file": kept(request("/1m", {"Range": "bytes=5000-20999"}), Response(206)),
@@ -141,10 +153,12 @@ WORK: dict[str, dict[str, Load]] = {
             "/events/40/15", count=50, connections=50, streams=1, units_each=40
         ),
         "upload of 10 KB": kept(_post(10_000), count=800),
+        "upload of 200 KB": kept(_post(200_000), count=160),
         "upload of 1 MiB": kept(_post(MIB), count=32, connections=4),
         "upload of 20 MiB": kept(_post(20 * MIB), count=2, connections=1),
         "upload in 16 chunks": kept(_chunked_post(16, 4096), count=320),
         "upload of 2 MiB with curl": curl_uploads(2 * MIB, 16),
+        "a new WebSocket": fresh(request("/socket/100", WEBSOCKET), SWITCHED),
         "a WebSocket message of 100 bytes": websocket_messages(100, 2400, 16),
         "a WebSocket message of 256 KiB": websocket_messages(256 << 10, 100, 4),
     },
@@ -161,6 +175,7 @@ WORK: dict[str, dict[str, Load]] = {
         "HTTP/2, download of 20 MiB": h2load("/20m", count=2, connections=1, streams=1),
     },
     "tls-node": {
+        "HTTP/2, 20 chunks of 1 KB": h2load("/chunks/20/1000", count=480),
         "HTTP/2, upload of 1 KB": h2load("/", count=800, upload_bytes=1000),
         "HTTP/2, upload of 1 MiB": h2load("/", count=32, streams=1, upload_bytes=MIB),
         "HTTP/2, a server-sent event": h2load(
@@ -193,6 +208,7 @@ WORK: dict[str, dict[str, Load]] = {
         "zstd, 2 KB": _compressed("2k.json", "gzip, deflate, br, zstd", 800),
         "zstd, 100 KB": _compressed("100k.json", "gzip, deflate, br, zstd", 64),
     },
+    "compression-node": {"gzip, 20 chunks of 1 KB": _compressed("chunks/20/1000", "gzip", 320)},
     "paths-10": {"10 routes by path": _by_path(10)},
     "paths-1000": {"1,000 routes by path": _by_path(1000)},
     "patterns-50": {"50 routes by pattern": _by_pattern(50)},
@@ -225,10 +241,13 @@ WORK: dict[str, dict[str, Load]] = {
     },
     "cdn-2": {"behind a CDN": kept(_from_cdn)},
     "cdn-200": {"behind a CDN with 200 networks": kept(_from_cdn)},
+    "cdn-own-field": {"behind a CDN with its own field": kept(_from_cdn_with_own_field)},
     "servers-200": {"200 servers": kept(GET)},
+    "least-connections-200": {"least connections over 200 servers": kept(GET)},
     "hash-200": {"consistent hashing over 200 servers": kept(_keyed(10**9))},
     "frontdoor": {
         "front door as a proxy": kept(GET),
+        "front door as a proxy, 100 KB": kept(request("/100k"), count=320),
         "front door as a proxy, HTTP/2": h2load("/"),
         "front door as a proxy, a TLS handshake": fresh(GET, count=120),
     },
@@ -244,6 +263,7 @@ WORK: dict[str, dict[str, Load]] = {
     },
     "dnssec": {
         "DNSSEC, a service": dnsperf(_service, "-D"),
+        "DNSSEC, a wildcard": dnsperf(_new_name("wild.example.com"), "-D"),
         "DNSSEC, names that don't exist": dnsperf(
             lambda rng: f"host{rng.randrange(HOSTS)}x{_hex(rng)}.example.com A",
             "-D",
