@@ -1,11 +1,11 @@
-"""Counts metrics in shared memory, and renders their sum over all workers for Prometheus.
+"""Counts metrics in shared memory, and sums them over all workers.
 
 Each worker counts in its own row of shared memory (runtime/shared_memory.py). When it receives a
 Plan, it looks up the cell of each series with `Counters.index`; counting is then just ``cells[i] +=
 1``. The control process assigns the slots (`SeriesTable.assign`, stored in `Plan.counters`). For
 each scrape, it sums the rows and adds its own metrics (`Gauges`).
 
-The metrics are defined in metrics.py. Only the process that renders them imports prometheus_client.
+The metrics are defined in metrics.py, and exposition.py renders them for Prometheus.
 """
 
 from __future__ import annotations
@@ -14,14 +14,11 @@ import bisect
 import itertools
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, MutableSequence, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterable, Iterator, Mapping, MutableSequence, Sequence
+from typing import NamedTuple
 
-from gslb.common.metrics import METRICS, OTHER, SECONDS, TIMES, Labels, Metric
+from gslb.common.metrics import METRICS, OTHER, SECONDS, TIMES, Labels
 from gslb.model import BuiltinLimit, Plan
-
-if TYPE_CHECKING:
-    from prometheus_client import core
 
 # A row has this many cells, which take 8 bytes each once they are used. Further series count as
 # their metric's "other".
@@ -161,6 +158,10 @@ class SeriesTable:
         self._next_free_cell += width
         return self._next_free_cell - width
 
+    def copy_cells(self, rows: Iterable[Cells]) -> list[memoryview]:
+        """Return a copy of the part of each row that is in use."""
+        return [memoryview(bytes(row[: self._next_free_cell])).cast("q") for row in rows]
+
     def series(self, name: str) -> Iterator[tuple[Labels, int]]:
         """Yield the labels and the first cell of each series of a metric, even of removed ones."""
         removed = self._removed[METRICS[name].width].items()
@@ -233,8 +234,8 @@ class Counters:
 def summed(rows: Iterable[Cells], first: int, count: int = 1) -> list[int]:
     """Return ``count`` cells from ``first``, each summed over the rows of all processes."""
     zeros = (0,) * count  # the result if there are no rows
-    slices = (row[first : first + count] for row in rows)
-    return [sum(values) for values in zip(zeros, *slices, strict=True)]
+    slices = [row[first : first + count] for row in rows]
+    return list(map(sum, zip(zeros, *slices, strict=True)))
 
 
 def total(rows: Sequence[Cells], slots: Mapping[str, int], name: str, **labels: object) -> int:
@@ -243,7 +244,7 @@ def total(rows: Sequence[Cells], slots: Mapping[str, int], name: str, **labels: 
 
 
 class Gauges:
-    """The metrics of the control process, which are set before each scrape.
+    """The metrics of the control process, which are set for each scrape.
 
     They need no limit of their own, because they only reflect tables that have one. A limit would
     hide whichever metrics are set last.
@@ -259,98 +260,28 @@ class Gauges:
 
     def clear(self) -> None:
         """Delete all series, so that none remains for, say, a region that was removed."""
-        self.values.clear()
+        self.values = {}  # the last ones may still be in use
 
     def set(self, name: str, value: float, **labels: object) -> None:
         """Set a series. Raise `KeyError` if no control metric has this name and these labels."""
         metric = METRICS[name]
-        if metric.by != "control" or labels.keys() != set(metric.labels):
+        if metric.by != "control" or len(labels) != len(metric.labels):
             raise KeyError(
                 f"{name} is a {metric.by}'s metric with the labels {metric.labels}, not "
                 f"{tuple(labels)}"
             )
 
-        key = name, tuple(str(labels[label]) for label in metric.labels)
+        key = name, tuple([str(labels[label]) for label in metric.labels])
         self.values[key] = float(value) + self._past_totals.get(key, 0.0)
 
     def totals(self) -> Mapping[tuple[str, Labels], float]:
         """Return the counters that would be lost with this process, for its successor."""
-        current = {
-            (name, labels): value
-            for (name, labels), value in self.values.items()
-            if METRICS[name].kind == "counter" and not METRICS[name].outlives_control
-        }
+        counters = (one for one in METRICS.values() if one.kind == "counter")
+        lost = {one.name for one in counters if not one.outlives_control}
+        current = {key: value for key, value in self.values.items() if key[0] in lost}
         # An absent series may come back, for example with the next event that it counts.
         absent = (item for item in self._past_totals.items() if item[0] not in current)
         return current | dict(itertools.islice(absent, ABSENT_TOTALS_MAX))
-
-
-class Collector:
-    """Renders the metrics of the workers and of the control process for Prometheus.
-
-    Args:
-        rows: Returns the cells of all processes.
-        series: Says which cells belong to which series.
-        gauges: The metrics of the control process.
-    """
-
-    def __init__(
-        self, rows: Callable[[], Sequence[Cells]], series: SeriesTable, gauges: Gauges
-    ) -> None:
-        self._rows = rows
-        self._series = series
-        self._gauges = gauges
-
-    def render(self) -> bytes:
-        """Render the Prometheus text exposition format, version 0.0.4."""
-        import prometheus_client  # noqa: PLC0415 - not in a data worker
-
-        registry = prometheus_client.CollectorRegistry(auto_describe=False)
-        registry.register(self)
-        return prometheus_client.generate_latest(registry)
-
-    def collect(self) -> Iterator[core.Metric]:
-        """Yield each metric that has a series. This is prometheus_client's collector interface."""
-        by_metric: dict[str, list[tuple[Labels, list[float]]]] = {}
-        rows = self._rows()
-        for key, slot in self._series.slots.items():
-            name, *values = key.split("\t")
-            metric = METRICS[name]
-            if not metric.exported:
-                continue
-
-            cells = [float(cell) for cell in summed(rows, slot, metric.width)]
-            # Leave out an unused "other" series, which would only be confusing.
-            if any(cells) or OTHER not in values:
-                by_metric.setdefault(name, []).append((tuple(values), cells))
-
-        for (name, labels), value in self._gauges.values.items():
-            by_metric.setdefault(name, []).append((labels, [value]))
-
-        for name, series in by_metric.items():
-            yield _metric_family(METRICS[name], series)
-
-
-def _metric_family(metric: Metric, series: Iterable[tuple[Labels, list[float]]]) -> core.Metric:
-    """Convert a metric and its series to a metric family of prometheus_client."""
-    from prometheus_client import core  # noqa: PLC0415 - not in a data worker
-
-    if metric.kind == "histogram":
-        histogram = core.HistogramMetricFamily(metric.name, metric.help, labels=metric.labels)
-        for labels, (*counts, total_us) in series:
-            # Prometheus expects cumulative buckets, and gets only some of our finer ones.
-            sums = list(itertools.accumulate(counts))
-            buckets = [(str(bound), sums[TIMES.index(bound)]) for bound in metric.bounds]
-            histogram.add_metric(labels, [*buckets, ("+Inf", sums[-1])], total_us / MICROSECONDS)
-        return histogram
-
-    kind = core.CounterMetricFamily if metric.kind == "counter" else core.GaugeMetricFamily
-    family = kind(metric.name, metric.help, labels=metric.labels)
-    # Prometheus expects seconds. A worker's cells are integers, so they count microseconds.
-    scale = MICROSECONDS if metric.by == "worker" and "_seconds" in metric.name else 1
-    for labels, (value,) in series:
-        family.add_metric(labels, value / scale)
-    return family
 
 
 def reference() -> str:

@@ -163,6 +163,7 @@ class Scoreboard:
             )
             all_rows.append(row)
         self.rows = tuple(all_rows)
+        self.counters = tuple(row.cells for row in all_rows)
 
     @property
     def workers(self) -> tuple[Row, ...]:
@@ -172,8 +173,3 @@ class Scoreboard:
     def replaced(self) -> int:
         """How many processes of this node have died or hung."""
         return sum(row.header[cell] for row in self.rows for cell in (EXITED, HUNG))
-
-    @property
-    def counters(self) -> tuple[memoryview, ...]:
-        """The counters of every row, for telemetry's collector."""
-        return tuple(row.cells for row in self.rows)

@@ -17,10 +17,11 @@ from gslb.admin.handlers import Operations, Reply
 from gslb.admin.operators import METRICS
 from gslb.admin.request_schema import ExplainQuery
 from gslb.admin.responses import Readiness, Startup
+from gslb.common.exposition import CONTENT_TYPE, Scrape
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.common.metrics import Labels
 from gslb.common.tasks import Contained
-from gslb.common.telemetry import Collector, Counters, Gauges
+from gslb.common.telemetry import Counters, Gauges
 from gslb.control.cluster.nodes.models import NodeStatus, ProcessStatus, ServiceStateSummary
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
 from gslb.control.health.region_monitor import RegionMonitor
@@ -52,7 +53,6 @@ from gslb.runtime.shared_memory import (
 )
 
 TOTALS = "totals"  # the key under which the supervisor keeps counters for the next control process
-METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class AdminView(Component):
@@ -92,7 +92,7 @@ class AdminView(Component):
         self._started = time.monotonic()
         self._started_unix_s = time.time()
         self._zones = CompiledZones()
-        self._collector = Collector(lambda: context.scoreboard.counters, plans.series, self._gauges)
+        self._scrape_lock = asyncio.Lock()
 
     # Endpoints
 
@@ -219,11 +219,14 @@ class AdminView(Component):
 
     # Metrics
 
-    def _serve_metrics(self) -> web.Response:
-        return web.Response(body=self.metrics(), headers={hdrs.CONTENT_TYPE: METRICS_TYPE})
+    async def _serve_metrics(self) -> web.Response:
+        # Scrapes take turns, so that there is only one copy of the counters.
+        async with self._scrape_lock:
+            body = await self._scrape().render()
+        return web.Response(body=body, headers={hdrs.CONTENT_TYPE: CONTENT_TYPE})
 
-    def metrics(self) -> bytes:
-        """Return this node's metrics in the Prometheus text format, summed over its workers."""
+    def _scrape(self) -> Scrape:
+        """Read all metrics at once, so that they belong to one Plan and one Status."""
         put = self._gauges.set
         self._gauges.clear()
         build = {"version": __version__, "python": platform.python_version()}
@@ -237,7 +240,7 @@ class AdminView(Component):
         self._publisher.keep(TOTALS, self._gauges.totals())
         # Save the totals before they are exposed: they must not decrease if this process dies now.
         self._publisher.settle()
-        return self._collector.render()
+        return Scrape(self._context.scoreboard.counters, self._plans.series, self._gauges.values)
 
     def _sum_log_lines(self) -> None:
         """Set the series of the node's own log, which processes without a Plan count, too."""

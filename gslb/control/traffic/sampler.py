@@ -11,7 +11,7 @@ import asyncio
 import time
 from array import array
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import accumulate
 
@@ -23,7 +23,7 @@ from gslb.balancer.server_stats import (
     stats_of,
 )
 from gslb.common.metrics import CLIENT_CLOSED, TCP_RESULTS, TIMES
-from gslb.common.telemetry import SERVER_CELLS, SERVER_TIMES, Cells, summed
+from gslb.common.telemetry import SERVER_CELLS, SERVER_TIMES, summed
 from gslb.config.compile.region_failover import POOL as FAILOVER_POOL
 from gslb.control.plans.component import Plans
 from gslb.control.traffic.latency import percentile
@@ -147,15 +147,12 @@ class TrafficSampler(Component):
     def _sample(self) -> None:
         sample = self.measure()
         if self._sample_count % SAMPLES_PER_COPY == 0:
-            sample = replace(sample, cells=self._copy_cells())
+            rows = [row.cells for row in self._scoreboard.workers]
+            sample = replace(sample, cells=self._plans.series.copy_cells(rows))
         self._sample_count += 1
         self.samples.append(sample)
         self._sampled.set()
         self._sampled.clear()
-
-    def _copy_cells(self) -> Sequence[Cells]:
-        end = max(self._plans.series.servers.values(), default=0) + SERVER_CELLS
-        return [memoryview(row.cells[:end].tobytes()).cast("q") for row in self._scoreboard.workers]
 
     def measure(self) -> TrafficSample:
         """Return the current counters of all pools and servers."""

@@ -1,5 +1,6 @@
 """Metrics: names by Prometheus's rules, stable slots, sums over workers, read back by Prometheus's parser."""
 
+import asyncio
 import pickle
 import re
 import subprocess
@@ -14,8 +15,9 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.common import telemetry
+from gslb.common.exposition import Scrape
 from gslb.common.metrics import METRICS, SECONDS
-from gslb.common.telemetry import MAX_SERIES, SERVER_CELLS, Collector, Counters, Gauges, SeriesTable
+from gslb.common.telemetry import MAX_SERIES, SERVER_CELLS, Counters, Gauges, SeriesTable
 from gslb.model import Balancer, Location, Plan, Pool, Region, Service
 from tests.support.measuring.counters import local_counters
 
@@ -48,8 +50,12 @@ def cells():
     return array("q", bytes(8 * MAX_SERIES))
 
 
+def rendered(rows, series, gauges):
+    return asyncio.run(Scrape(rows, series, gauges.values).render()).decode()
+
+
 def scraped(*rows, series, gauges=None):
-    text = Collector(lambda: rows, series, gauges or Gauges()).render().decode()
+    text = rendered(rows or [cells()], series, gauges or Gauges())
     return {
         (sample.name, tuple(sorted(sample.labels.items()))): sample.value
         for family in text_string_to_metric_families(text)
@@ -86,7 +92,7 @@ def test_promtool_accepts_all_metrics_of_edges_and_regions():
             gauges.set(metric.name, 1, **labels)
         else:
             series.slots["\t".join((metric.name, *labels.values()))] = 0
-    text = Collector(lambda: [cells()], series, gauges).render().decode()
+    text = rendered([cells()], series, gauges)
     assert text.count("# TYPE") == sum(metric.exported for metric in METRICS.values())
     subprocess.run(["promtool", "check", "metrics"], input=text, text=True, check=True)
 
