@@ -113,7 +113,7 @@ class Result:
     excerpt: bytes = b""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)  # without slots: see ProbeCommand
 class ProbeResult:
     """The outcome of one probe.
 

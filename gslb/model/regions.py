@@ -38,7 +38,7 @@ def is_private(address: str) -> bool:
     return any(parsed in network for network in _PRIVATE_NETWORKS)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)  # without slots: see ProbeCommand
 class OwnHost:
     """What the configuration says about the host of this node, for common/nat.py.
 

@@ -1,9 +1,9 @@
 """One end of the socket between control and a worker. Sending never blocks.
 
-Every message is one packet. A small message is in the packet itself. A large one is in a sealed
-memory file (sealed_memory.py), and the packet only carries its descriptor, so nothing waits behind
-it, and all processes share its memory. If the other end doesn't read, `send` returns False. Control
-then sends the worker a full copy later, while a worker drops its message.
+A small message is in a packet, which it may share with others (`Link.send_soon`). A large one is in
+a sealed memory file (sealed_memory.py), and the packet only carries its descriptor, so nothing waits
+behind it, and all processes share its memory. If the other end doesn't read, `send` returns False.
+Control then sends the worker a full copy later, while a worker drops its message.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from gslb.common.socket_watch import SocketWatch
-from gslb.common.tasks import current_tasks
+from gslb.common.tasks import Contained, current_tasks
 from gslb.runtime.messages import FailedTasks, Message
 from gslb.runtime.sealed_memory import SealedMemory
 from gslb.runtime.sockets import receive
@@ -28,6 +28,7 @@ from gslb.runtime.sockets import receive
 PACKET_MAX_BYTES = 32 << 10  # larger messages are sent in a memory file
 WAITING_MAX_BYTES = 4 << 20  # the limit on packets that are queued because the socket is full
 UNREAD_FILES_MAX = 16  # the limit on memory files that the other end may not have read yet
+BATCH_MAX_BYTES = PACKET_MAX_BYTES // 2  # this leaves room for the list around the messages
 IN_FILE = b"file"  # the content of a packet whose message is in the attached memory file
 PACKETS_PER_TURN_MAX = 64  # after reading this many, let the event loop serve its other sockets
 FAILURES_INTERVAL_S = 1.0
@@ -88,6 +89,8 @@ class Link:
         self._waiting: deque[Packet] = deque()
         self._waiting_bytes = 0
         self._unread_files = 0
+        self._batch: list[bytes] = []  # the pickled messages of `send_soon`
+        self._batch_bytes = 0
         self._loop = asyncio.get_running_loop()
         self._reader = SocketWatch(self._loop, sock.fileno(), self._read)
         self._writer: SocketWatch | None = None
@@ -99,6 +102,29 @@ class Link:
             False if the message was not accepted, because the link is closed, its queue is full, or
             there is no memory for a file.
         """
+        self._send_batch()  # the messages keep their order
+        return self._send(message)
+
+    def send_soon(self, message: Message) -> None:
+        """Like `send`, but in one packet with the others of this iteration of the event loop.
+
+        Each packet costs two system calls, and may wake the other process. The event loop doesn't
+        sleep before the message is sent. If the link can't accept it, it is dropped.
+        """
+        content = pickle.dumps(message, 5)
+        if self._batch_bytes + len(content) > BATCH_MAX_BYTES:
+            self._send_batch()
+        if not self._batch:
+            self._loop.call_soon(self._send_batch)
+        self._batch.append(content)
+        self._batch_bytes += len(content)
+
+    def _send_batch(self) -> None:
+        if self._batch:
+            batch, self._batch, self._batch_bytes = self._batch, [], 0
+            self._send(batch)
+
+    def _send(self, message: Message | Packet | list[bytes]) -> bool:
         if self._sock is None or self._waiting_bytes > WAITING_MAX_BYTES:
             return False
         try:
@@ -167,9 +193,16 @@ class Link:
             if not content or (content == IN_FILE and not descriptors):
                 self._handle_disconnect()
                 return
-            self._on_message(
-                unpack(SealedMemory(descriptors[0])) if descriptors else pickle.loads(content)
-            )
+            message = unpack(SealedMemory(descriptors[0])) if descriptors else pickle.loads(content)
+            if isinstance(message, list):
+                self._receive_batch(message)
+            else:
+                self._on_message(message)
+
+    def _receive_batch(self, batch: list[bytes]) -> None:
+        for content in batch:
+            with Contained("a message from another process"):  # it must not lose the others
+                self._on_message(pickle.loads(content))
 
     def _handle_disconnect(self) -> None:
         if self._sock is not None:

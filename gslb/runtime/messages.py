@@ -117,9 +117,13 @@ class CheckedLoads(Message):
     loads: Mapping[ServerKey, LoadReport]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class ProbeCommand(Message):
-    """Tells the prober to send one probe. It replies with a ProbeReport of the same number."""
+    """Tells the prober to send one probe. It replies with a ProbeReport of the same number.
+
+    Each check pickles both. They and their parts have no slots, because pickle copies a `__dict__`
+    in C, but calls Python code for each field of a frozen dataclass with slots.
+    """
 
     number: int
     target: ProbeTarget
@@ -278,7 +282,7 @@ class DnsSources(Message):
     report: SourceReport
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)  # without slots: see ProbeCommand
 class ProbeReport(Message):
     """The result of a ProbeCommand."""
 

@@ -7,7 +7,6 @@ prober.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import gc
 import itertools
 import socket
@@ -45,7 +44,7 @@ class RemoteProber:
         self._linked = asyncio.Event()
         self.keys = TlsSecrets()
         self._command_numbers = itertools.count(1)
-        self._pending_results: dict[int, asyncio.Future[ProbeResult]] = {}
+        self._pending_results: dict[int, asyncio.Future[ProbeResult | None]] = {}
 
     def connect(self, sock: socket.socket) -> None:
         """Switch to the link to a new prober that the supervisor has started."""
@@ -68,34 +67,39 @@ class RemoteProber:
         If the prober exits meanwhile, possibly because of this reply, its successor tries once
         more. After that, the result is NO_RESULT.
         """
+        loop = asyncio.get_running_loop()
         for _ in range(TRIES):
             await self._linked.wait()
             assert self._link is not None
             number = next(self._command_numbers)
-            result: asyncio.Future[ProbeResult] = asyncio.get_running_loop().create_future()
-            self._pending_results[number] = result
+            future = self._pending_results[number] = loop.create_future()
+            wait_s = 2 * (target.timeout_s or DEFAULT_MAX_S) + GRACE_S
+            timer = loop.call_later(wait_s, self._end_wait, number, None)
             try:
-                self._link.send(ProbeCommand(number, target))
-                with contextlib.suppress(TimeoutError, ConnectionResetError):
-                    async with asyncio.timeout(2 * (target.timeout_s or DEFAULT_MAX_S) + GRACE_S):
-                        return await result
+                self._link.send_soon(ProbeCommand(number, target))
+                if (result := await future) is not None:
+                    return result
             finally:
+                timer.cancel()
                 del self._pending_results[number]
         return NO_RESULT
 
     def _receive(self, message: Message) -> None:
-        if isinstance(message, ProbeReport) and message.number in self._pending_results:
-            future = self._pending_results[message.number]
-            if not future.done():
-                future.set_result(message.result)
+        if isinstance(message, ProbeReport):
+            self._end_wait(message.number, message.result)
         elif isinstance(message, FailedTasks):
             self._on_failures(message)
 
     def _on_link_lost(self) -> None:
         self._linked.clear()
-        for future in self._pending_results.values():
-            if not future.done():
-                future.set_exception(ConnectionResetError())
+        for number in self._pending_results:
+            self._end_wait(number, None)
+
+    def _end_wait(self, number: int, result: ProbeResult | None) -> None:
+        """Pass a result to the probe that waits for it, if any. None means that it is lost."""
+        future = self._pending_results.get(number)
+        if future is not None and not future.done():
+            future.set_result(result)
 
 
 class _CommandHandler:
@@ -123,7 +127,7 @@ class _CommandHandler:
 
     def send(self, message: Message) -> None:
         if self._link is not None:
-            self._link.send(message)
+            self._link.send_soon(message)
 
 
 async def _main(row: Row, channel: socket.socket) -> None:

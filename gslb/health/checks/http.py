@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from typing import ClassVar, Self
 
 from gslb.common.text import quoted
@@ -38,7 +39,7 @@ _METHODS = ("GET", "HEAD", "OPTIONS")
 
 
 @CHECKS.register("http")
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)  # without slots: see ProbeCommand
 class HttpCheck:
     """One request, evaluated by its status and body.
 
@@ -99,8 +100,7 @@ class HttpCheck:
 
     def ranges(self) -> tuple[tuple[int, int], ...]:
         """Return `expect` as pairs of the first and the last status."""
-        parts = (part.strip().partition("-") for part in self._statuses.split(","))
-        return tuple((int(low), int(high or low)) for low, _, high in parts)
+        return _parse_ranges(self._statuses)
 
     def has_host(self) -> bool:
         return bool(self.host)
@@ -145,3 +145,9 @@ class HttpCheck:
             return False
         is_own_host = not self.host or host_name(url[1].lower()) == host_name(self.host.lower())
         return is_own_host and (url[2] or "/") == self.path
+
+
+@lru_cache(maxsize=100)  # every reply needs them
+def _parse_ranges(statuses: str) -> tuple[tuple[int, int], ...]:
+    parts = (part.strip().partition("-") for part in statuses.split(","))
+    return tuple((int(low), int(high or low)) for low, _, high in parts)

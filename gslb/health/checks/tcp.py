@@ -9,7 +9,7 @@ from gslb.model.units import unescaped
 
 
 @CHECKS.register("tcp")
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)  # without slots: see ProbeCommand
 class TcpCheck:
     r"""Connects, sends a text and waits for an answer.
 

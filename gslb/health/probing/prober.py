@@ -83,31 +83,31 @@ class Prober:
             request = target.check.request()
             timer = ProbeTimeout(target, uses_tcp=uses_tcp(request))
             notes.on_connect = timer.on_connect
-            result = await self._send_and_evaluate(replace(target, notes=notes), request, timer)
+            result = await self._send_and_evaluate(target, request, timer, notes)
             if target.inverted:
                 result = replace(result, ok=not result.ok, reason=f"inverted: {result.reason}")
         # Also after a bug in the check: a pool fails open only if its servers accept connections.
-        if timer is not None:
+        if timer is not None and result.round_trip_s is None:
             result = replace(result, round_trip_s=timer.sample_s)
         if not result.ok and len(target.addresses) > 1:
             return replace(result, reason=f"{notes.address}: {result.reason}")
         return result
 
     async def _send_and_evaluate(
-        self, target: ProbeTarget, request: ProbeAction, timer: ProbeTimeout
+        self, target: ProbeTarget, request: ProbeAction, timer: ProbeTimeout, notes: ProbeNotes
     ) -> ProbeResult:
         """Send the request, and evaluate the reply. I/O errors become failed results."""
         try:
             context = self._context_for(target, request)
             slot = self._command_slots if isinstance(request, Command) else nullcontext()
             async with slot, timer.start():
-                reply = await self._send(target, request, context)
+                reply = await self._send(target, request, context, notes)
         except TimeoutError:
             reason = timer.reason()
-            if target.notes.has_gap:
+            if notes.has_gap:
                 reason = f"large packets are dropped (check the path MTU): {reason}"
             is_accepted = not timer.is_connecting
-            has_stalled = is_accepted and target.tolerates_slowness and not target.notes.has_gap
+            has_stalled = is_accepted and target.tolerates_slowness and not notes.has_gap
             return ProbeResult(False, reason, may_be_overload=is_accepted, has_stalled=has_stalled)
         except ssl.SSLError as error:
             return ProbeResult(False, f"TLS failed: {tls_reason(error)}")
@@ -130,6 +130,7 @@ class Prober:
             result.reason,
             result.excerpt[:EXCERPT_MAX_BYTES],
             reply.certificate,
+            round_trip_s=timer.sample_s,
             may_be_overload=reply.status == 503,
             load=load,
         )
@@ -145,18 +146,22 @@ class Prober:
         )
 
     async def _send(
-        self, target: ProbeTarget, action: ProbeAction, context: ssl.SSLContext | None
+        self,
+        target: ProbeTarget,
+        action: ProbeAction,
+        context: ssl.SSLContext | None,
+        notes: ProbeNotes,
     ) -> ProbeReply:
         if isinstance(action, ProbeRequest):
-            return await send_request(target, action, context)
+            return await send_request(target, action, context, notes)
         if isinstance(action, Exchange):
-            return await exchange(target, action, context)
+            return await exchange(target, action, context, notes)
         if isinstance(action, Handshake):
             name = action.server_name or target.server_name
-            return await connect(replace(target, server_name=name), context)
+            return await connect(replace(target, server_name=name), context, notes)
         if isinstance(action, Command):
             return await run_command(target, action)
-        return await connect(target, None)
+        return await connect(target, None, notes)
 
 
 def uses_tcp(action: ProbeAction) -> bool:

@@ -14,7 +14,7 @@ import socket
 import ssl
 import struct
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import cast
 from urllib.parse import urlsplit
@@ -65,7 +65,7 @@ class ProbeNotes:
     on_connect: Callable[[], None] | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)  # without slots: see ProbeCommand
 class ProbeTarget:
     """What to probe, and how.
 
@@ -88,7 +88,6 @@ class ProbeTarget:
         token_suffix: Follows the token in an HTTP request: a check's signature, or FROM_EDGE.
         round_trip_s: What earlier probes of this target have measured, if anything.
         client_scheme: If set, an HTTP request has the forwarding fields of a client that uses it.
-        notes: Filled in while the probe runs.
     """
 
     check: Check
@@ -108,16 +107,15 @@ class ProbeTarget:
     token_suffix: str | None = field(default=None, repr=False)
     round_trip_s: float | None = None
     client_scheme: str | None = None
-    notes: ProbeNotes = field(default_factory=ProbeNotes, compare=False, repr=False)
 
     @property
     def host(self) -> str:
         """The host to connect to: the first of `addresses`, or else that of the URL."""
-        return next(iter(self.addresses), urlsplit(self.url).hostname or "")
+        return self.addresses[0] if self.addresses else urlsplit(self.url).hostname or ""
 
 
 async def send_request(
-    target: ProbeTarget, request: ProbeRequest, context: ssl.SSLContext | None
+    target: ProbeTarget, request: ProbeRequest, context: ssl.SSLContext | None, notes: ProbeNotes
 ) -> ProbeReply:
     """Send an HTTP request, over TLS if there is a `context`, and read the response.
 
@@ -126,7 +124,7 @@ async def send_request(
         HttpError: The response is malformed.
     """
     parts = urlsplit(target.url)
-    reader, writer = await _open_connection(target, context)
+    reader, writer = await _open_connection(target, context, notes)
     try:
         fields = {
             "Host": parts.netloc,
@@ -145,9 +143,10 @@ async def send_request(
 
         certificate = peer_certificate(writer.transport)
         return await _read_response(reader, certificate, to_head=request.method == "HEAD")
+    except (asyncio.CancelledError, TimeoutError):  # by the caller's limit, or by the kernel's
+        notes.has_gap = _has_gap(writer.transport)
+        raise
     finally:
-        # Inspect the socket before closing it. This also runs when the probe has timed out.
-        target.notes.has_gap = _has_gap(writer.transport)
         writer.transport.abort()
 
 
@@ -171,7 +170,7 @@ def _forwarding_fields(fields: dict[str, str], scheme: str) -> dict[str, str]:
 
 
 async def _open_connection(
-    target: ProbeTarget, context: ssl.SSLContext | None
+    target: ProbeTarget, context: ssl.SSLContext | None, notes: ProbeNotes
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Connect in the same way as requests do: with a PROXY header and TLS, if configured."""
     parts = urlsplit(target.url)
@@ -179,10 +178,14 @@ async def _open_connection(
     default_port = 80 if context is None and parts.scheme == "http" else 443
     port = parts.port or default_port
 
-    reader, writer = await _connect_to_any_address(target, port)
+    addresses = target.addresses or (host,)
+    if local := local_address(target.own_host, addresses[0], port):
+        addresses = (local, *addresses)
+
+    reader, writer = await _connect_to_any_address(addresses, port, notes)
     try:
-        if target.notes.on_connect is not None:
-            target.notes.on_connect()
+        if notes.on_connect is not None:
+            notes.on_connect()
         if target.proxy_protocol:
             writer.write(_proxy_header(target.proxy_protocol, writer))
         if context is not None:
@@ -229,30 +232,28 @@ def _has_gap(transport: asyncio.BaseTransport) -> bool:
 
 
 async def _connect_to_any_address(
-    target: ProbeTarget, port: int
+    addresses: Sequence[str], port: int, notes: ProbeNotes
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Connect to the first of the target's addresses that accepts. Raises OSError."""
-    *others, last = target.addresses or (target.host,)
-    if local := local_address(target.own_host, target.host, port):
-        others.insert(0, local)
+    """Connect to the first address that accepts. Raises OSError."""
+    *others, last = addresses
     for address in others:
-        target.notes.address = address
+        notes.address = address
         with contextlib.suppress(OSError):
             return await open_connection(address, port)
 
     # Only the error of the last address is passed on to the caller.
-    target.notes.address = last
+    notes.address = last
     return await open_connection(last, port)
 
 
 async def exchange(
-    target: ProbeTarget, action: Exchange, context: ssl.SSLContext | None
+    target: ProbeTarget, action: Exchange, context: ssl.SSLContext | None, notes: ProbeNotes
 ) -> ProbeReply:
     """Wait for the greeting, send bytes, and read the reply. Raises OSError."""
     if action.udp:
         return await _exchange_datagram(target, action.send)
 
-    reader, writer = await _open_connection(target, context)
+    reader, writer = await _open_connection(target, context, notes)
     is_complete = cast("ExchangeCheck", target.check).is_complete
     try:
         certificate = peer_certificate(writer.transport)
@@ -289,9 +290,13 @@ async def _exchange_datagram(target: ProbeTarget, request: bytes) -> ProbeReply:
         return ProbeReply(body=await asyncio.get_running_loop().sock_recv(sock, _READ_BYTES))
 
 
-async def connect(target: ProbeTarget, context: ssl.SSLContext | None) -> ProbeReply:
+async def connect(
+    target: ProbeTarget, context: ssl.SSLContext | None, notes: ProbeNotes
+) -> ProbeReply:
     """Connect to the first address, over TLS if there is a `context`. Raises OSError."""
-    _, writer = await _open_connection(replace(target, addresses=target.addresses[:1]), context)
+    if len(target.addresses) > 1:
+        target = replace(target, addresses=target.addresses[:1])
+    _, writer = await _open_connection(target, context, notes)
     try:
         return ProbeReply(certificate=peer_certificate(writer.transport))
     finally:
@@ -323,7 +328,7 @@ async def _read_response(
 ) -> ProbeReply:
     """Read the head of a response, and at most BODY_MAX_BYTES of its body."""
     # Read until the head of the final response is complete.
-    data = b""
+    data = await _read_more(reader)
     scanned = 0
     interim = 0
     while True:
@@ -345,10 +350,11 @@ async def _read_response(
             raise bad_response("too many interim responses")
 
     # Parse the header fields, which lie between the status line and the empty line.
-    lines = (line.partition(b":") for line in data[head.line_end + 2 : head.end - 4].split(b"\r\n"))
-    headers = {
-        name.decode("latin-1").lower(): value.decode("latin-1").strip() for name, _, value in lines
-    }
+    lines = data[head.line_end + 2 : head.end - 4].decode("latin-1").split("\r\n")
+    headers = {}
+    for line in lines:
+        name, _, value = line.partition(":")
+        headers[name.lower()] = value.strip()
 
     # Read the body, starting with the bytes that arrived together with the head.
     rest = data[head.end :]

@@ -93,11 +93,13 @@ class _ProbeGroup:
 
         Each probe starts with the next address, so one that drops packets doesn't hide the others.
         """
+        if (round_trip_s := self.round_trip.seconds) != self.target.round_trip_s:
+            self.target = replace(self.target, round_trip_s=round_trip_s)
         addresses = self.target.addresses
-        if len(addresses) > 1:
-            self.first_address = (self.first_address + 1) % len(addresses)
-            addresses = addresses[self.first_address :] + addresses[: self.first_address]
-        return replace(self.target, addresses=addresses, round_trip_s=self.round_trip.seconds)
+        if len(addresses) <= 1:
+            return self.target
+        first = self.first_address = (self.first_address + 1) % len(addresses)
+        return replace(self.target, addresses=addresses[first:] + addresses[:first])
 
     def is_slow(self, result: ProbeResult | None) -> bool:
         return self.target.tolerates_slowness and result is not None and is_slow(result)

@@ -35,9 +35,12 @@ CONFIGURED = {
     "gslb.model.keys._fields_of",
     "gslb.model.server_address.is_host_local",  # or from the server registry
     "gslb.common.json_documents.adapter_of",
+    "gslb.common.exposition._exported_buckets",
+    "gslb.common.exposition._template",
     "gslb.common.linux._libc",
     "gslb.common.patterns.wildcard_matcher",
     "gslb.edge.dns.transfers.agreement._is_valid",  # the addresses of configured targets
+    "gslb.health.checks.http._parse_ranges",
     "gslb.http.cookies._mention",
     "gslb.http.cookies._pair",
     "gslb.http.cookies._set",

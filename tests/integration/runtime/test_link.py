@@ -248,3 +248,45 @@ async def test_a_new_worker_is_not_sent_the_files_that_it_has(spread):
     spread.opened[0].send(Hello(has))
     await until(lambda: len(received) == 2)
     assert [type(message) for message in received] == [FullStatus, NewTables]
+
+
+def linked(receive):
+    ours, theirs = pair()
+    return Link(ours, lambda _: None, lambda: None), Link(theirs, receive, lambda: None)
+
+
+async def test_messages_of_one_iteration_share_a_packet():
+    ours, theirs = pair()
+    with theirs:
+        link = Link(ours, lambda _: None, lambda: None)
+        for number in range(20):
+            link.send_soon(StatusChange(number, {}))
+        await asyncio.sleep(0)
+        link.close()
+        assert theirs.recv(link_module.PACKET_MAX_BYTES)
+        assert theirs.recv(link_module.PACKET_MAX_BYTES) == b""
+
+
+async def test_a_burst_of_any_sizes_arrives_whole_and_in_order():
+    received = []
+    sender, receiver = linked(received.append)
+    sizes = [*[0] * 3000, *[4096] * 200, 100_000, 1]
+    messages = [StatusChange(number, {"text": "x" * size}) for number, size in enumerate(sizes)]
+    for message in messages:
+        sender.send_soon(message)
+    sender.send(Hello())
+    await until(lambda: len(received) > len(messages))
+    assert received == [*messages, Hello()]
+    sender.close()
+    receiver.close()
+
+
+async def test_a_message_that_fails_leaves_the_rest_of_its_packet_alone(caplog):
+    received = []
+    sender, receiver = linked(lambda message: received.append(1 / message.number))
+    sender.send_soon(StatusChange(0, {}))
+    sender.send_soon(StatusChange(1, {}))
+    await until(lambda: received == [1])
+    assert "a message from another process failed" in caplog.text
+    sender.close()
+    receiver.close()

@@ -6,7 +6,7 @@ import pytest
 
 from gslb.common.metrics import CLASSES, TIMES
 from gslb.health.checks.http import HttpCheck
-from gslb.health.probing.probes import ProbeTarget, send_request
+from gslb.health.probing.probes import ProbeNotes, ProbeTarget, send_request
 from gslb.health.services.probes import ServiceHttpCheck
 from gslb.model import State, Status
 from tests.support.proxy.proxy_harness import one_response, plan_of, pool_of
@@ -36,7 +36,7 @@ async def send_check(port, check=None, token=TOKEN):
         5.0,
         token=token,
     )
-    return (await send_request(target, target.check.request(), None)).status
+    return (await send_request(target, target.check.request(), None, ProbeNotes())).status
 
 
 def counted(proxy):
