@@ -21,6 +21,7 @@ are out of use, and removes them from a copy of the pool's index.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TypeVar
@@ -176,7 +177,19 @@ def fail_open_by_pool(flags: Mapping[str, ServerFlags]) -> dict[str, set[str]]:
 
 
 def of_pool(pool: str, keyed: Mapping[str, T]) -> dict[str, T]:
-    """Return the entries of a Status that belong to one pool, by server id. O(all entries)."""
+    """Return the entries of a Status that belong to one pool, by server id.
+
+    This reads all entries, so a loop over the pools uses `by_pool`.
+    """
     prefix = pool + "/"
     size = len(prefix)
     return {key[size:]: value for key, value in keyed.items() if key.startswith(prefix)}
+
+
+def by_pool(keyed: Mapping[str, T]) -> defaultdict[str, dict[str, T]]:
+    """Return `of_pool` for every pool, in one pass."""
+    pools: defaultdict[str, dict[str, T]] = defaultdict(dict)
+    for key, value in keyed.items():
+        pool, server = ServerKey.parse(key)
+        pools[pool][server] = value
+    return pools

@@ -6,7 +6,7 @@ import json
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from gslb.balancer.availability import eligible, of_pool, out_of_use, without
+from gslb.balancer.availability import by_pool, eligible, out_of_use, without
 from gslb.health.regions.region_reports import (
     HAS_SERVERS,
     HEALTHY,
@@ -16,7 +16,7 @@ from gslb.health.regions.region_reports import (
     for_probes,
     pool_reports,
 )
-from gslb.model import Balancer, BreakerState, Pool, Server, Split, Status
+from gslb.model import Balancer, BreakerState, Pool, Server, Split, State, Status
 
 
 def self_report(
@@ -69,7 +69,8 @@ def self_report(
 
 def _tcp_pools_down(balancer: Balancer, status: Status) -> list[str]:
     pools = (pool for pool in _tcp_pools(balancer) if pool.role is None)
-    return sorted(pool.name for pool in pools if not _usable_servers(pool, status, {}))
+    states = by_pool(status.servers)
+    return sorted(pool.name for pool in pools if not _usable_servers(pool, states[pool.name], {}))
 
 
 def reported_state(
@@ -91,7 +92,11 @@ def has_servers(balancer: Balancer, status: Status) -> bool:
 
 def usable_counts(balancer: Balancer, status: Status) -> dict[str, int]:
     """Return the number of usable servers of each pool that counts for the region's state."""
-    return {pool.name: len(_usable_servers(pool, status, {})) for pool in _counted_pools(balancer)}
+    states = by_pool(status.servers)
+    return {
+        pool.name: len(_usable_servers(pool, states[pool.name], {}))
+        for pool in _counted_pools(balancer)
+    }
 
 
 def spare_pools(balancer: Balancer, status: Status) -> set[str]:
@@ -167,8 +172,9 @@ def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str
         leaving: Pools whose clients leave the region if they have no usable server. In that case,
             they don't count.
     """
+    states, breakers = by_pool(status.servers), by_pool(status.breakers)
     usable = {
-        pool.name: _usable_servers(pool, status, of_pool(pool.name, status.breakers))
+        pool.name: _usable_servers(pool, states[pool.name], breakers[pool.name])
         for pool in _counted_pools(balancer)
     }
     if not usable and (balancer.tcp_pools or routed_pools(balancer)):  # because of a role
@@ -190,10 +196,11 @@ def checked_capacity(balancer: Balancer, status: Status, leaving: Collection[str
 
 
 def _usable_servers(
-    pool: Pool, status: Status, breakers: Mapping[str, BreakerState]
+    pool: Pool, states: Mapping[str, State], breakers: Mapping[str, BreakerState]
 ) -> Collection[Server]:
     """Return the available servers of `pool`; none if it panics with `panic: fail`."""
-    states = of_pool(pool.name, status.servers)
     if pool.panic == "fail" and eligible(pool, states, breakers).panic:
         return []
+    if not states and not breakers:
+        return pool.weighted.values()
     return without(pool.weighted, out_of_use(pool, states, breakers)).values()

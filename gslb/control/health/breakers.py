@@ -10,7 +10,13 @@ import logging
 import time
 from collections.abc import Callable, Mapping
 
-from gslb.balancer.availability import EligibleServers, eligible, fail_open_by_pool, of_pool
+from gslb.balancer.availability import (
+    EligibleServers,
+    by_pool,
+    eligible,
+    fail_open_by_pool,
+    of_pool,
+)
 from gslb.balancer.breakers.pool_breakers import PoolBreakers
 from gslb.common.events import emit
 from gslb.common.logs import is_repeat
@@ -90,8 +96,9 @@ class BreakerControl(Component):
     def tick(self, now: float) -> None:
         """Apply the changes that depend on time. Called before each evaluation."""
         servers = self._publisher.status.servers
+        states = by_pool(servers)
         for name, breakers in self._breakers.items():
-            breakers.tick(of_pool(name, servers), now)
+            breakers.tick(states[name], now)
             if breakers.has_ignored_failures and not is_repeat("max_open", name):
                 log.info(
                     "pool %s: no further circuit breaker may open",
@@ -146,13 +153,14 @@ class BreakerControl(Component):
         if servers is self._panic_checked_for:
             return
         self._panic_checked_for = servers
-        by_pool: dict[str, EligibleServers] = {}
+        states = by_pool(servers)
+        pools: dict[str, EligibleServers] = {}
         for name, pool in self._pools.items():
             if not pool.panic_threshold:
                 continue
             breakers = self._breakers.get(name)
-            current = eligible(pool, of_pool(name, servers), breakers.states if breakers else {})
-            by_pool[name] = current
+            current = eligible(pool, states[name], breakers.states if breakers else {})
+            pools[name] = current
             previous = self._panic_pools.get(name)
             if current.panic != (previous is not None and previous.panic):
                 reason = f"{current.available} of {current.total} servers are available"
@@ -164,7 +172,7 @@ class BreakerControl(Component):
                     state = "no panic"
                     text = f"pool {name}: panic mode has ended"
                 emit(log, "pool", name, state, text, reason=reason)
-        self._panic_pools = by_pool
+        self._panic_pools = pools
 
     def _log_fail_open(self, status: Status) -> None:
         """Log when a pool begins to fail open, and when that ends."""
@@ -173,11 +181,11 @@ class BreakerControl(Component):
         self._logged_status = status
         before = self._open_pools
         self._open_pools = set()
+        states = by_pool(status.servers)
         for name, fail_open in sorted(fail_open_by_pool(status.server_flags).items()):
             if name not in self._pools:
                 continue
-            states = of_pool(name, status.servers)
-            current = eligible(self._pools[name], states, {}, (), fail_open)
+            current = eligible(self._pools[name], states[name], {}, (), fail_open)
             if current.fails_open:
                 self._open_pools.add(name)
             if current.fails_open and name not in before:

@@ -42,8 +42,7 @@ class ServingMonitor(Component):
         self._servers = servers
         self._node = members.node
         self._region = region_of_node(members.node)
-        # The pools with clients, and their check interval.
-        self._pools: dict[str, tuple[Pool, float]] = {}
+        self._intervals_s: dict[str, float] = {}  # of the checks of each pool with clients
         self._paths: dict[str, PoolPath] = {}
         self.own_report: NodeReport | None = None
         self.fault: str | None = None
@@ -53,8 +52,8 @@ class ServingMonitor(Component):
         if (balancer := plan.balancer) is not None:
             tcp_pools = (balancer.pools[name] for name in sorted(balancer.tcp_pools))
             pools = (*routed_pools(balancer), *tcp_pools)
-            self._pools = {pool.name: (pool, _check_interval_s(pool)) for pool in pools}
-            self._paths = {name: self._paths.get(name) or PoolPath() for name in self._pools}
+            self._intervals_s = {pool.name: _check_interval_s(pool) for pool in pools}
+            self._paths = {name: self._paths.get(name) or PoolPath() for name in self._intervals_s}
 
     def reports(self, region: str, now: float) -> dict[str, NodeReport]:
         """Return the fresh reports of a region's nodes, including this one."""
@@ -91,8 +90,8 @@ class ServingMonitor(Component):
         return is_withdrawn
 
     def _observe_pools(self, now: float) -> None:
-        for name, (pool, interval_s) in self._pools.items():
-            self._paths[name].observe(now, interval_s, responds=self._servers.reaches(pool))
+        for name, interval_s in self._intervals_s.items():
+            self._paths[name].observe(now, interval_s, responds=self._servers.reaches(name))
 
     def _describe_node(self, override: Override | None, now: float) -> NodeReport:
         paths = self._paths.items()

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Annotated
 
-from gslb.balancer.availability import eligible, fail_open_by_pool, of_pool
+from gslb.balancer.availability import by_pool, eligible, fail_open_by_pool
 from gslb.balancer.limit_shares import SlotUsage, divide, stale_usage_factor, summarize
 from gslb.balancer.passive_health import PassiveHealth
 from gslb.balancer.server_stats import ACTIVE, SLOTLESS
@@ -101,10 +101,10 @@ class ServerLimits(Component):
             self._arrivals_when_heard = arrivals
 
         fail_open = fail_open_by_pool(status.server_flags)
+        states, breakers = by_pool(status.servers), by_pool(status.breakers)
         for name, limits in self._limits.items():
             pool = balancer.pools[name]
-            states, breakers = of_pool(name, status.servers), of_pool(name, status.breakers)
-            usable = eligible(pool, states, breakers, (), fail_open.get(name, ())).by_id
+            usable = eligible(pool, states[name], breakers[name], (), fail_open.get(name, ())).by_id
             in_use = usable.keys() & limits.keys()
             own = summarize(self._measure(pool), in_use, self._count_streams(pool))
             if own != SlotUsage():
