@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import is_dataclass
 from types import UnionType
 from typing import Any, get_args
 
+from aiohttp import web
 from pydantic import TypeAdapter
 from pydantic.json_schema import GenerateJsonSchema, JsonSchemaMode
 
 from gslb import __version__
 from gslb.admin.handlers import JSON, Operation
 from gslb.admin.responses import ErrorResponse
-from gslb.common.json_documents import JsonObject
+from gslb.common.json_documents import JsonObject, dumps
 
 DESCRIPTION = """\
 Every node of a cluster serves this API. Every change can be previewed with `dry_run=yes`.
@@ -31,6 +33,25 @@ class _SchemaGenerator(GenerateJsonSchema):
 
     def field_title_should_be_set(self, schema: object) -> bool:
         return False
+
+
+class Endpoint:
+    """Serves the document of some operations, which must all be there by the first request.
+
+    Generating it takes a third of a second. That happens once, and outside the event loop, which
+    also decides failovers.
+    """
+
+    def __init__(self, operations: Iterable[Operation]) -> None:
+        self._operations = operations
+        self._text: str | None = None
+        self._lock = asyncio.Lock()
+
+    async def serve(self) -> web.Response:
+        async with self._lock:
+            if self._text is None:
+                self._text = dumps(await asyncio.to_thread(document, self._operations)) + "\n"
+        return web.json_response(text=self._text)
 
 
 def document(operations: Iterable[Operation]) -> JsonObject:

@@ -20,7 +20,12 @@ JsonObject: TypeAlias = dict[str, Any]
 
 def json_fields(value: Any) -> JsonObject:
     """Return the fields of a dataclass by name, without converting their values."""
-    return {field.name: getattr(value, field.name) for field in fields(value)}
+    return {name: getattr(value, name) for name in _field_names(value.__class__)}
+
+
+@cache
+def _field_names(dataclass: Any) -> tuple[str, ...]:
+    return tuple(field.name for field in fields(dataclass))
 
 
 def _encodable(value: object) -> object:

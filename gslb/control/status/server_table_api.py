@@ -46,13 +46,13 @@ from gslb.model import OverrideTarget, ServerKey
 from gslb.model.server_address import server_address
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
+from gslb.runtime.long_lists import in_turns
 
 SUBSCRIPTION_S = 15.0  # how long a region's tables are requested after the last API request
 RENEW_S = 2.0  # the shortest interval between two shared tables
 ROWS_PER_S = 100  # a large table is shared less often, because each reader validates all its rows
 # A table is reused for this multiple of the time that it took to build. 3,000 servers take 0.2 s.
 REUSE_FACTOR = 10
-ROWS_PER_TURN = 100  # rows that are built in one iteration of the event loop
 WAIT_S = 3.0  # how long the first request waits for the region's nodes
 POLL_S = 0.1
 OLD_S = 10.0  # an older table isn't reused
@@ -183,8 +183,8 @@ class ServerTables(Component):
 
     async def _build_table(self, now: float) -> ServerRows:
         """Build this node's table. The p95 is costly, so only the rows that fit get one."""
-        table = table_of(await _in_turns(self._rows(now)))
-        return table._replace(rows=await _in_turns(map(self._with_p95, table.rows)))
+        table = table_of(await in_turns(self._rows(now)))
+        return table._replace(rows=await in_turns(map(self._with_p95, table.rows)))
 
     def _with_p95(self, row: ServerRow) -> ServerRow:
         assert self._traffic is not None
@@ -308,16 +308,6 @@ class ServerTables(Component):
         if not self._members.is_connected:
             return f"no Redis connects {self._context.node} with the nodes of {region}"
         return f"no node of {region} is reporting"
-
-
-async def _in_turns(rows: Iterator[ServerRow]) -> tuple[ServerRow, ...]:
-    """Collect rows, yielding to the event loop after every ROWS_PER_TURN."""
-    collected: list[ServerRow] = []
-    for row in rows:
-        collected.append(row)
-        if len(collected) % ROWS_PER_TURN == 0:
-            await asyncio.sleep(0)
-    return tuple(collected)
 
 
 def _total(tables: Mapping[str, ServerRows]) -> int:

@@ -29,7 +29,9 @@ from gslb.admin import server as admin_server
 from gslb.admin.reload_responses import ReloadPreview
 from gslb.admin.request_schema import ExplainQuery
 from gslb.admin.server import AdminServer
+from gslb.common.exposition import Scrape
 from gslb.common.json_documents import to_json
+from gslb.common.telemetry import SeriesTable
 from gslb.control.rollout import reload_api
 from gslb.control.status import dashboard_feed as page_feed
 from gslb.control.status.api import AdminView
@@ -95,8 +97,8 @@ class View(AdminView):
         super().__init__(node, node, None, None, None, [], {}, None, None, tuple)
         self.node = node
 
-    def metrics(self):
-        return b"# HELP gslb_store_up x\n# TYPE gslb_store_up gauge\ngslb_store_up 0.0\n"
+    def _scrape(self):
+        return Scrape([], SeriesTable(), {("gslb_store_up", ("redis",)): 0.0})
 
     def status(self):
         return STATUS

@@ -34,6 +34,7 @@ SMALL = {"gslb.cli", "gslb.tools.init", "gslb.tools.demo", "gslb.tools.drill"}
 CONFIGURED = {
     "gslb.model.keys._fields_of",
     "gslb.model.server_address.is_host_local",  # or from the server registry
+    "gslb.common.json_documents._field_names",
     "gslb.common.json_documents.adapter_of",
     "gslb.common.exposition._exported_buckets",
     "gslb.common.exposition._template",

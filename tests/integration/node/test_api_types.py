@@ -2,12 +2,14 @@
 
 import asyncio
 import dataclasses
+import threading
 from collections import Counter
 from typing import get_type_hints
 
 import aiohttp
 import pytest
 
+from gslb.admin import openapi
 from gslb.admin.api import OPENAPI
 from gslb.admin.demo_api import DEMO_SOCKET
 from gslb.admin.handlers import JSON
@@ -113,3 +115,11 @@ async def test_the_status_consists_of_typed_sections(control):
     assert names == Counter(status.keys()), "each key belongs to exactly one section"
     for section in sections:
         from_json(section, status)
+
+
+async def test_the_openapi_document_is_generated_once_while_control_goes_on(control, monkeypatch):
+    threads = []
+    monkeypatch.setattr(openapi, "document", lambda _: threads.append(threading.current_thread()))
+    await asyncio.gather(*(get(control, OPENAPI) for _ in range(3)))
+    [thread] = threads
+    assert thread is not threading.current_thread()

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
-from gslb.balancer.availability import eligible, of_pool, out_of_use, without
+from gslb.balancer.availability import by_pool, eligible, of_pool, out_of_use, without
 from gslb.model import BreakerPhase, BreakerRule, BreakerState, Pool, Server, State
 
 SERVERS = tuple(Server(name, "127.0.0.1", 9001 + i) for i, name in enumerate("abcd"))
@@ -130,3 +130,11 @@ def test_the_least_priority_with_an_available_server_is_used_alone():
     assert ids(eligible(pool, dict.fromkeys("ab", State.DOWN), {})) == "c"
     assert ids(eligible(pool, dict.fromkeys("abc", State.DOWN), {})) == "d"
     assert eligible(pool, dict.fromkeys("ab", State.DOWN), {}).available == 2
+
+
+def test_by_pool_has_the_entries_of_each_pool():
+    keyed = {"web/a": 1, "web-2/a": 2, "web/unix:/run/b.sock": 3}
+    pools = by_pool(keyed)
+    assert pools["web"] == {"a": 1, "unix:/run/b.sock": 3}
+    for name in ("web", "web-2", "we"):
+        assert pools[name] == of_pool(name, keyed)

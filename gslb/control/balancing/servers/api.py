@@ -27,6 +27,7 @@ from gslb.control.traffic.models import TrafficSummary
 from gslb.errors import ChangeRefused
 from gslb.model import ServerKey
 from gslb.runtime.component import Component
+from gslb.runtime.long_lists import in_turns
 
 _RESET = ServerChange(**dict.fromkeys(CHANGEABLE))  # None restores the configured value
 SERVER_PATH = "/servers/{pool}/{server_id}"
@@ -96,8 +97,8 @@ class ServersApi(Component):
     def _summary(self) -> TrafficSummary:
         return self._registry.summary()
 
-    def _list_servers(self, request: web.Request, query: ServersQuery) -> ServerList:
-        servers = (_shown(server, request) for server in self._registry.servers())
+    async def _list_servers(self, request: web.Request, query: ServersQuery) -> ServerList:
+        servers = await in_turns(_shown(server, request) for server in self._registry.servers())
         return ServerList([server for server in servers if query.pool in {None, server.pool}])
 
     def _get_by_id(self, request: web.Request, server_id: str) -> ServerDetails:

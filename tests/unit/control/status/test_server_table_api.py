@@ -18,6 +18,7 @@ from gslb.control.status.server_table_api import OLD_S, ServerTables
 from gslb.control.traffic.sampler import TrafficSampler
 from gslb.control.traffic.server_table import ROWS_MAX, ServerRow, table_of
 from gslb.model import Server
+from gslb.runtime.long_lists import ROWS_PER_TURN
 from tests.support.clocks.manual_clock import ManualClock
 from tests.support.control.members import hear
 from tests.support.control.node_context import SAMPLE_FILES
@@ -171,7 +172,7 @@ async def test_dashboards_share_the_own_table_and_other_work_goes_on_while_it_is
         await asyncio.sleep(0)
     assert [one.total for one in asking.result()] == [3000] * 30
     assert len(made) == 3000
-    assert max(later - earlier for earlier, later in pairwise(seen)) <= server_tables.ROWS_PER_TURN
+    assert max(later - earlier for earlier, later in pairwise(seen)) <= ROWS_PER_TURN
     edge.clock.now += OLD_S
     await edge.ask()
     assert len(made) == 6000
