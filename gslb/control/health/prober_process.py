@@ -72,7 +72,8 @@ class RemoteProber:
             await self._linked.wait()
             assert self._link is not None
             number = next(self._command_numbers)
-            future = self._pending_results[number] = loop.create_future()
+            future: asyncio.Future[ProbeResult | None] = loop.create_future()
+            self._pending_results[number] = future
             wait_s = 2 * (target.timeout_s or DEFAULT_MAX_S) + GRACE_S
             timer = loop.call_later(wait_s, self._end_wait, number, None)
             try:
