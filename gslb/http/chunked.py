@@ -15,7 +15,7 @@ from functools import cache
 
 from gslb.errors import HttpError
 from gslb.http.compression import Coder
-from gslb.http.request_head import CLIENT_CERT, FIELD, TOKEN, names
+from gslb.http.request_head import CLIENT_CERT, FIELD, TOKEN, spellings
 
 # This limits the line with a chunk's size, including its extensions.
 SIZE_LINE_BYTES_MAX = 1_024
@@ -85,7 +85,7 @@ _TRAILERS = re.compile(
 
 # These fields are forbidden in trailers (RFC 9110 §6.5.1): a recipient that merges the trailers
 # into the head would trust them.
-_FRAMING = names(
+_FRAMING = spellings(
     b"transfer-encoding",
     b"content-length",
     b"content-encoding",
@@ -99,8 +99,8 @@ _FRAMING = names(
     b"upgrade",
     b"expect",
 )
-_ROUTING = names(b"host", b"forwarded", b"x-real-ip", b"x-gslb-hop") + rb"|x[-_.]forwarded[-_.].*"
-_AUTHENTICATION = names(
+_ROUTING = spellings(b"host", b"forwarded", b"x-real-ip", b"x-gslb-hop")
+_AUTHENTICATION = spellings(
     b"authorization",
     b"www-authenticate",
     b"authentication-info",
@@ -112,7 +112,8 @@ _AUTHENTICATION = names(
     b"proxy-authentication-info",
 )
 _IS_FORBIDDEN = re.compile(
-    b"|".join((_FRAMING, _ROUTING, _AUTHENTICATION, CLIENT_CERT)), re.IGNORECASE
+    b"|".join((*_FRAMING, *_ROUTING, rb"x[-_.]forwarded[-_.].*", *_AUTHENTICATION, CLIENT_CERT)),
+    re.IGNORECASE,
 ).fullmatch
 
 

@@ -12,13 +12,15 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Iterable, Sequence
+import socket
+from collections.abc import Container, Iterable
 from functools import lru_cache
 
-from gslb.http.request_head import Field
+from gslb.http.request_head import Specials
 from gslb.model import Address
+from gslb.model.access import NetworkSet
 
-Network = ipaddress.IPv4Network | ipaddress.IPv6Network
+Networks = Container[Address]
 
 LISTS = ("x-forwarded-for", "forwarded")  # the fields to which every proxy appends
 HOPS_MAX = 32  # addresses that are read, from the right
@@ -44,16 +46,25 @@ def parse_address(text: str) -> Address | None:
 # Each connection and each HTTP/2 stream needs its peer's address several times.
 @lru_cache(maxsize=4_096)
 def _parse_address(text: str) -> Address | None:
-    match = _match_with_port(text)
-    if match is not None:
+    if ":" in text and (match := _match_with_port(text)):
         text = match[1] or match[2] or ""
+    text = text.partition("%")[0]
+    # The C library is as strict as `ipaddress`, and takes a tenth of its time.
     try:
-        address = ipaddress.ip_address(text.partition("%")[0])
-    except ValueError:
+        if ":" not in text:
+            return ipaddress.IPv4Address(int.from_bytes(socket.inet_pton(socket.AF_INET, text)))
+        address = ipaddress.IPv6Address(socket.inet_pton(socket.AF_INET6, text))
+    except (OSError, ValueError):
         return None
-    if address.version == 6 and address.ipv4_mapped is not None:
-        return address.ipv4_mapped
-    return address
+    return address.ipv4_mapped or address
+
+
+def address_text(address: Address) -> bytes:
+    """Return the same as `str`, in a fraction of its time."""
+    if address.version == 4:
+        return socket.inet_ntoa(address.packed).encode()
+    text = socket.inet_ntop(socket.AF_INET6, address.packed)
+    return (str(address) if "." in text else text).encode()  # it writes ::102:304 as ::1.2.3.4
 
 
 def client_of(address: Address) -> bytes:
@@ -67,26 +78,27 @@ def client_key(address: bytes) -> bytes:
     return client_of(parse_address(address.decode("ascii", "replace")) or NOBODY)
 
 
-def parse_networks(texts: Iterable[str]) -> tuple[Network, ...]:
-    """Parse configured networks. Invalid ones are skipped; validation rejects them earlier."""
-    networks: list[Network] = []
+def parse_networks(texts: Iterable[str]) -> Networks:
+    """Parse configured networks. Invalid ones are skipped; validation rejects them earlier.
+
+    The result is false if there are none.
+    """
+    networks = []
     for text in texts:
         try:
-            networks.append(ipaddress.ip_network(text, strict=False))
+            network = ipaddress.ip_network(text, strict=False)
         except ValueError:
             continue
-    return tuple(networks)
-
-
-def is_trusted(address: Address, trusted: Sequence[Network]) -> bool:
-    """Whether this address belongs to a trusted proxy."""
-    return any(address in network for network in trusted)
+        # An IPv4-mapped network gives no trust to the IPv4 addresses for which it stands.
+        if network.version == 4 or network.network_address.ipv4_mapped is None:
+            networks.append(str(network))
+    return NetworkSet.of(networks) if networks else ()
 
 
 def client_end(
-    specials: Sequence[Field],
+    specials: Specials,
     peer: Address,
-    trusted: Sequence[Network],
+    trusted: Networks,
     header: str,
     unknown: Address | None = None,
 ) -> tuple[Address, bytes]:
@@ -105,16 +117,15 @@ def client_end(
     """
     client = peer
     scheme = b""
-    name = header.encode()
-    values = [field.value for field in specials if field.name == name]
-    if name == b"forwarded":
+    values = specials.get(header.encode(), ())
+    if header == "forwarded":
         hops = [hop for value in values for hop in forwarded_hops(value)]
     elif header not in LISTS:
         hops = [(single_hop(b",".join(values)), b"")] if values else []
     else:
         listed = b",".join(values).split(b",")[-HOPS_MAX:] if any(values) else []
         hops = [(hop.strip().decode("latin-1"), b"") for hop in listed]
-    while hops and is_trusted(client, trusted):
+    while hops and client in trusted:
         text, scheme = hops.pop()
         address = parse_address(text)
         if address is None:

@@ -11,11 +11,11 @@ from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from hashlib import blake2b
 from typing import TYPE_CHECKING, NamedTuple, cast
 
-from gslb.http.request_head import Field
+from gslb.http.request_head import Specials
 
 if TYPE_CHECKING:
     import ssl
@@ -69,15 +69,15 @@ def presented_certificate(tls: ssl.SSLObject) -> ClientCertificate:
     return ClientCertificate(lines, _digest(lines))
 
 
-def forwarded_certificate(specials: Iterable[Field], signed_digest: bytes) -> ClientCertificate:
+def forwarded_certificate(specials: Specials, signed_digest: bytes) -> ClientCertificate:
     """Return the certificate in a request from another node, if it is the one that was signed."""
     if not signed_digest:
         return NO_CERTIFICATE
 
     lines = b"".join(
-        b"%b: %b\r\n" % (_NAMES[field.name], field.value)
-        for field in specials
-        if field.name in _NAMES
+        b"%b: %b\r\n" % (spelled, value)
+        for name, spelled in _NAMES.items()
+        for value in specials.get(name, ())
     )
     if _digest(lines) != signed_digest:
         return NO_CERTIFICATE

@@ -8,30 +8,17 @@ changes.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable
+from typing import NamedTuple
 
 from gslb.http.client_address import HOPS_MAX, LISTS, forwarded_hops, parse_address, single_hop
 from gslb.http.client_certificate import NO_CERTIFICATE, ClientCertificate
 from gslb.http.request import host_name
-from gslb.http.request_head import CHUNKED, HOST, Field, RequestHead
+from gslb.http.request_head import CHUNKED, HOP_BY_HOP, HOST, NO_SPECIALS, RequestHead, Specials
 from gslb.http.response_head import ResponseHead, bad_response
 
 _is_address = re.compile(rb"[0-9A-Fa-f.:]{2,45}").fullmatch
 _is_request_id = re.compile(rb"[\x21-\x7e]{1,128}").fullmatch
-_HOP_BY_HOP = frozenset(
-    {
-        b"connection",
-        b"keep-alive",
-        b"proxy-connection",
-        b"proxy-authenticate",
-        b"proxy-authorization",
-        b"te",
-        b"upgrade",
-        b"x-gslb-hop",
-        b"x-gslb-probe",
-    }
-)
 _FORWARDING_FIELDS = frozenset(
     {
         b"forwarded",
@@ -42,6 +29,23 @@ _FORWARDING_FIELDS = frozenset(
         b"x-request-id",
     }
 )
+_ALWAYS_DROPPED = _FORWARDING_FIELDS | {*HOP_BY_HOP, b"x-gslb-hop", b"x-gslb-probe"}
+
+
+def _line_remover(*field_names: bytes) -> Callable[[bytes, bytes], bytes]:
+    """Return the `sub` of a pattern for the lines of these fields, each with the CRLF before it."""
+    initials = bytes({name[0] for name in field_names})
+    pattern = rb"\r\n(?=[%b])(?i:%b):[^\r]*+" % (
+        initials + initials.upper(),
+        b"|".join(field_names),
+    )
+    return re.compile(pattern).sub
+
+
+# These remove fields from a response that is sent in chunks, that must have no length, or neither.
+_REMOVE_FOR_CHUNKS = _line_remover(*HOP_BY_HOP, b"content-length")
+_REMOVE_FOR_NO_LENGTH = _line_remover(*HOP_BY_HOP, b"content-length", b"trailer")
+_REMOVE_FOR_OTHERS = _line_remover(*HOP_BY_HOP, b"trailer")
 _EXPECT_LINE = re.compile(rb"\nexpect:[^\n]*+\n", re.IGNORECASE)
 _CODING_LINE = re.compile(rb"\ntransfer-encoding:[^\n]*+\n", re.IGNORECASE)
 _RESUMABLE_LINE = re.compile(rb"\n(?:upload-offset|content-range):", re.IGNORECASE).search
@@ -55,11 +59,11 @@ _is_scheme = re.compile(rb"[A-Za-z]{2,5}").fullmatch
 _find_host_parameters = re.compile(
     rb'host[ \t]*+=(?:"([^"]++)"(?![^;,])|([^;,]*+))', re.IGNORECASE
 ).findall
+_STATUS_END = len("HTTP/1.1 200")
 _TLS_SCHEMES = frozenset({b"https", b"wss"})  # Traefik sends wss for WebSockets
 
 
-@dataclass(frozen=True, slots=True)
-class Peer:
+class Peer(NamedTuple):
     """The other end of a client connection.
 
     Attributes:
@@ -93,99 +97,45 @@ class Peer:
 # Requests
 
 
-def is_plain(data: bytes, head: RequestHead) -> bool:
-    """Return whether the head can be forwarded unchanged, plus `plain_suffix`. Most heads can."""
-    if head.absolute or head.minor != 1 or head.close or head.options:
-        return False
-
-    # Allow only the special fields that the proxy would send in the same form.
-    for name, value, start, end in head.specials:
-        if name in (b"host", b"content-length"):
-            continue
-        if name == b"connection" and value.lower() == b"keep-alive":
-            continue
-        # `value` lacks the whitespace around it. With a tab there, llhttp sees another coding.
-        if name == b"transfer-encoding" and data.endswith(b": chunked\r\n", start, end):
-            continue
-        return False
-    return True
-
-
-def plain_suffix(peer: Peer, host: bytes, id_prefix: bytes) -> bytes:
-    """Return the lines to add to a plain request, up to the number that ends its id."""
-    return (
-        _forwarding_lines(peer, host, {}, peer.address, peer.scheme) + b"X-Request-Id: " + id_prefix
-    )
-
-
-def request_head(
-    data: bytes,
-    head: RequestHead,
-    peer: Peer,
-    default_host: bytes,
-    request_id: bytes,
-    accepts_host: Callable[[str], bool],
-    upgrade: bytes = b"",
-    client: bytes = b"",
-    scheme: bytes = b"",
-) -> bytes:
-    """Build the head to send to a server, for any request.
+def request_lines(head: RequestHead, peer: Peer, host: bytes, upgrade: bytes = b"") -> bytes:
+    """Return the lines to send for a head that isn't plain. `forwarding_lines` follow them.
 
     Args:
-        data: The received bytes, which start with the head.
         head: The parsed head.
         peer: The other end of the connection.
-        default_host: The Host for an HTTP/1.0 client that has sent none.
-        request_id: The value of X-Request-Id.
-        accepts_host: Whether a trusted proxy may report a name as the client's Host.
+        host: The request's host. It is needed if an HTTP/1.0 client has sent none.
         upgrade: The protocols that the server may switch to.
-        client: The client's address, if it is behind trusted proxies.
-        scheme: The result of `client_scheme`, if it is already known.
     """
-    dropped = [field for field in head.specials if _is_dropped(field.name, head, peer)]
-    host = head.host or default_host
-
-    # The forwarding fields of a trusted proxy are extended. Repeated fields form one list.
-    trusted_fields: dict[bytes, bytes] = {}
-    if peer.trusted:
-        for name, value, _, _ in dropped:
-            if name in trusted_fields:
-                trusted_fields[name] += b", " + value
-            elif name in _FORWARDING_FIELDS or name == peer.real_ip_header.encode():
-                trusted_fields[name] = value
-        if b"x-forwarded-host" in trusted_fields or b"forwarded" in trusted_fields:
-            _remove_unknown_hosts(trusted_fields, host, accepts_host)
-
-    lines = [head.method + b" " + head.target + b" HTTP/1.1\r\n"]
+    fields = [head.first_lines]
+    for line, spelled, _, following in head.special_lines:
+        name = spelled.lower()
+        if name not in _ALWAYS_DROPPED and _is_kept(name, head, peer):
+            fields.append(line)
+        fields.append(following)
+    kept = b"".join(fields)
+    if head.options:
+        kept = _without_named(kept, head.options)
     if head.absolute or not head.host:
-        lines.append(b"Host: " + host + b"\r\n")
-    lines += _kept_lines(data, data.index(b"\r\n") + 2, head.end - 2, dropped, head.options)
+        kept = b"Host: %b\r\n%b" % (host, kept)
 
     # Add the hop-by-hop fields for the connection to the server.
     if head.trailers:
-        lines.append(b"TE: trailers\r\nConnection: TE\r\n")
+        kept += b"TE: trailers\r\nConnection: TE\r\n"
     if upgrade:
-        lines.append(b"Connection: Upgrade\r\nUpgrade: " + upgrade + b"\r\n")
+        kept += b"Connection: Upgrade\r\nUpgrade: " + upgrade + b"\r\n"
     if head.length == CHUNKED:
-        lines.append(b"Transfer-Encoding: chunked\r\n")
-
-    scheme = scheme or client_scheme(head.specials, peer)
-    lines.append(_forwarding_lines(peer, host, trusted_fields, client or peer.address, scheme))
-    lines.append(b"X-Request-Id: " + request_id + b"\r\n\r\n")
-    return b"".join(lines)
+        kept += b"Transfer-Encoding: chunked\r\n"
+    return b"%b %b HTTP/1.1\r\n%b" % (head.method, head.target, kept)
 
 
-def client_scheme(specials: Sequence[Field], peer: Peer, named: bytes = b"") -> bytes:
+def client_scheme(specials: Specials, peer: Peer, named: bytes = b"") -> bytes:
     """Return the scheme of the client's request.
 
     It may differ from that of the connection if a proxy terminates TLS. A trusted proxy reports it
     in Forwarded, in which case it is passed as `named`, or in X-Forwarded-Proto.
     """
-    if not named and peer.trusted:
-        for field in specials:
-            if field.name == b"x-forwarded-proto":
-                named = field.value.partition(b",")[0]
-                break
+    if not named and peer.trusted and b"x-forwarded-proto" in specials:
+        named = specials[b"x-forwarded-proto"][0].partition(b",")[0]
     return named if _is_scheme(named) else peer.scheme
 
 
@@ -194,68 +144,53 @@ def uses_tls(scheme: bytes) -> bool:
     return scheme.lower() in _TLS_SCHEMES
 
 
-def trusted_request_id(head: RequestHead, peer: Peer) -> bytes | None:
+def trusted_request_id(specials: Specials, peer: Peer) -> bytes | None:
     """Return the request id from a trusted proxy or an edge, if it is a valid field value."""
-    if peer.trusted or peer.from_edge:
-        for field in head.specials:
-            if field.name == b"x-request-id" and _is_request_id(field.value):
-                return field.value
+    if b"x-request-id" in specials and (peer.trusted or peer.from_edge):
+        return next(filter(_is_request_id, specials[b"x-request-id"]), None)
     return None
 
 
-def _is_dropped(name: bytes, head: RequestHead, peer: Peer) -> bool:
-    """Return whether a special field is removed. Some are added again with a new value."""
-    if (
-        name in _HOP_BY_HOP
-        or name in _FORWARDING_FIELDS
-        or name == peer.real_ip_header.encode()
-        or name == b"transfer-encoding"
-        or b"_" in name
-        or b"." in name
-    ):
-        return True
-
-    if name == b"host":
-        return head.absolute
-    if name == b"expect":
-        return not head.continues
-    if name == b"trailer":
-        return head.length != CHUNKED
-
-    if name == b"content-length":
+def _is_kept(name: bytes, head: RequestHead, peer: Peer) -> bool:
+    """Return whether a special field is forwarded that isn't among those that never are."""
+    if name == peer.real_ip_header.encode() or b"_" in name or b"." in name:
         return False
+    if name == b"host":
+        return not head.absolute
+    if name == b"expect":
+        return head.continues
+    if name == b"trailer":
+        return head.length == CHUNKED
+    if name in (b"content-length", b"authorization"):
+        return True
 
     # Only Client-Cert and other X-Forwarded-* fields remain. The latter are kept if they come from
     # a trusted proxy.
-    return not (peer.trusted and name.startswith(b"x"))
+    return peer.trusted and name.startswith(b"x")
 
 
-def _remove_unknown_hosts(
-    trusted_fields: dict[bytes, bytes], host: bytes, accepts_host: Callable[[str], bool]
-) -> None:
-    """Remove the hosts that a client may have forged from the fields of a trusted proxy.
+def _is_known_host(authority: bytes, host: bytes, accepts_host: Callable[[str], bool]) -> bool:
+    """Whether a trusted proxy may report `authority` for a request with this `host`.
 
     Most proxies pass on a client's X-Forwarded-Host, and only append to its Forwarded. Applications
     build links from these, so a stranger could have a password reset point to a site of their own.
     """
-    requested = host_name(host.decode().lower())
+    if authority == host:
+        return True
+    if not HOST(authority):
+        return False
+    name = host_name(authority.decode().lower())
+    return name == host_name(host.decode().lower()) or accepts_host(name)
 
-    def is_known(authority: bytes) -> bool:
-        if not HOST(authority):
-            return False
-        name = host_name(authority.decode().lower())
-        return name == requested or accepts_host(name)
 
-    original_host = trusted_fields.pop(b"x-forwarded-host", b"").partition(b",")[0]
-    if is_known(original_host):
-        trusted_fields[b"x-forwarded-host"] = original_host
-
-    elements = trusted_fields.get(b"forwarded", b"")
+def _without_unknown_hosts(
+    elements: bytes, host: bytes, accepts_host: Callable[[str], bool]
+) -> bytes:
+    """Remove all hosts from a Forwarded field if a client may have forged one of them."""
     hosts = [quoted or plain for quoted, plain in _find_host_parameters(elements)]
-    if len(hosts) > HOPS_MAX or not all(map(is_known, hosts)):
-        trusted_fields[b"forwarded"] = b", ".join(
-            _element_without_host(hop, scheme) for hop, scheme in forwarded_hops(elements)
-        )
+    if len(hosts) <= HOPS_MAX and all(_is_known_host(one, host, accepts_host) for one in hosts):
+        return elements
+    return b", ".join(_element_without_host(*hop) for hop in forwarded_hops(elements))
 
 
 def _element_without_host(hop: str, scheme: bytes) -> bytes:
@@ -264,54 +199,69 @@ def _element_without_host(hop: str, scheme: bytes) -> bytes:
     return element + b";proto=" + scheme if _is_scheme(scheme) else element
 
 
-def _forwarding_lines(
-    peer: Peer, host: bytes, trusted_fields: dict[bytes, bytes], client: bytes, scheme: bytes
+def forwarding_lines(
+    peer: Peer,
+    host: bytes,
+    specials: Specials = NO_SPECIALS,
+    client: bytes = b"",
+    scheme: bytes = b"",
+    accepts_host: Callable[[str], bool] = lambda _: False,
 ) -> bytes:
-    """Return the lines with the client's address, Host, scheme and certificate.
+    """Return the last lines of a request, up to the value of X-Request-Id.
 
-    These are Forwarded (RFC 7239) and the older X- fields, and any other `real_ip_header`. All of
-    them say the same, because applications differ in which one they read.
+    They have the client's address, Host, scheme and certificate. These are Forwarded (RFC 7239) and
+    the older X- fields, and any other `real_ip_header`. All of them say the same, because
+    applications differ in which one they read.
+
+    Args:
+        peer: The other end of the connection.
+        host: The request's host.
+        specials: Its special fields. Those of a trusted proxy are extended.
+        client: The client's address, if it is behind trusted proxies.
+        scheme: The result of `client_scheme`, if it may differ from the peer's.
+        accepts_host: Whether a trusted proxy may report a name as the client's Host.
     """
-    host = trusted_fields.get(b"x-forwarded-host", host)
-    quoted_host = b'"' + host + b'"' if b":" in host else host
-    element = b"for=%b;host=%b;proto=%b" % (_to_forwarded_node(peer.address), quoted_host, scheme)
+    client = client or peer.address
+    scheme = scheme or peer.scheme
+    header = peer.real_ip_header.encode()
 
     # Take the earlier hops from the field that the trusted proxy maintains, and derive the other.
     chain = b""  # the earlier hops in X-Forwarded-For
     elements = b""  # the same in Forwarded
-    header = peer.real_ip_header.encode()
-    reported = trusted_fields.get(header)
-    if reported is not None and header == b"forwarded":
-        elements = reported + b", "
-        hops = forwarded_hops(reported)
-        chain = b"".join(_from_forwarded_node(hop.encode("latin-1")) + b", " for hop, _ in hops)
-    elif reported is not None:
-        if peer.real_ip_header not in LISTS:
-            reported = client if parse_address(single_hop(reported)) else b"unknown"
-        chain = reported + b", "
-        elements = b"".join(
-            b"for=%b, " % _to_forwarded_node(hop.strip())
-            for hop in chain.split(b",")[-HOPS_MAX - 1 : -1]
-        )
+    if peer.trusted and header in specials:
+        reported = b", ".join(specials[header])  # repeated fields form one list
+        if header == b"forwarded":
+            reported = _without_unknown_hosts(reported, host, accepts_host)
+            elements = reported + b", "
+            for hop, _ in forwarded_hops(reported):
+                chain += _from_forwarded_node(hop.encode("latin-1")) + b", "
+        else:
+            if peer.real_ip_header not in LISTS:
+                reported = client if parse_address(single_hop(reported)) else b"unknown"
+            chain = reported + b", "
+            for address in reported.split(b",")[-HOPS_MAX:]:
+                elements += b"for=%b, " % _to_forwarded_node(address.strip())
 
-    return b"".join(
-        (
-            b"X-Forwarded-For: ",
-            chain,
-            peer.address,
-            b"\r\nX-Real-IP: ",
-            client,
-            b"" if header in _FORWARDING_FIELDS else b"\r\n%b: %b" % (header, client),
-            b"\r\nX-Forwarded-Proto: ",
-            scheme,
-            b"\r\nX-Forwarded-Host: ",
-            host,
-            b"\r\nForwarded: ",
-            elements,
-            element,
-            b"\r\n",
-            peer.certificate.lines,
-        )
+    if peer.trusted and b"x-forwarded-host" in specials:
+        original_host = specials[b"x-forwarded-host"][0].partition(b",")[0]
+        if _is_known_host(original_host, host, accepts_host):
+            host = original_host
+
+    return (
+        b"X-Forwarded-For: %b%b\r\nX-Real-IP: %b\r\n%bX-Forwarded-Proto: %b\r\n"
+        b"X-Forwarded-Host: %b\r\nForwarded: %bfor=%b;host=%b;proto=%b\r\n%bX-Request-Id: "
+    ) % (
+        chain,
+        peer.address,
+        client,
+        b"" if header in _FORWARDING_FIELDS else b"%b: %b\r\n" % (header, client),
+        scheme,
+        host,
+        elements,
+        _to_forwarded_node(peer.address),
+        b'"%b"' % host if b":" in host else host,
+        scheme,
+        peer.certificate.lines,
     )
 
 
@@ -319,11 +269,10 @@ def _to_forwarded_node(address: bytes) -> bytes:
     """Format an address as the node of a Forwarded field (RFC 7239 §6)."""
     if not _is_address(address):
         return b"unknown"
-    if address.count(b":") > 1:
-        return b'"[' + address + b']"'
-    if b":" in address:
-        return b'"' + address + b'"'
-    return address
+    colons = address.count(b":")
+    if not colons:
+        return address
+    return (b'"[%b]"' if colons > 1 else b'"%b"') % address
 
 
 def _from_forwarded_node(node: bytes) -> bytes:
@@ -332,21 +281,10 @@ def _from_forwarded_node(node: bytes) -> bytes:
     return bare if _is_address(bare) else b"unknown"
 
 
-def _kept_lines(
-    data: bytes, start: int, end: int, dropped: list[Field], options: frozenset[bytes]
-) -> list[bytes]:
-    """Return the lines of data[start:end], except `dropped` and those that Connection names."""
-    pieces = []
-    for field in dropped:
-        pieces.append(data[start : field.start])
-        start = field.end
-    pieces.append(data[start:end])
-    if not options:
-        return pieces
-
-    # Connection can name any field, so every line must be examined.
-    lines = b"".join(pieces).split(b"\r\n")[:-1]
-    return [line + b"\r\n" for line in lines if line.partition(b":")[0].lower() not in options]
+def _without_named(lines: bytes, options: frozenset[bytes]) -> bytes:
+    """Remove the field lines that Connection names. It can name any, so all are examined."""
+    each = lines.splitlines(keepends=True)
+    return b"".join([line for line in each if line.partition(b":")[0].lower() not in options])
 
 
 def without_expect(message: bytes) -> bytes:
@@ -396,7 +334,7 @@ def upgrades(head: RequestHead, allowed: frozenset[bytes]) -> bytes:
     return b", ".join(protocol for protocol in requested if protocol in allowed)
 
 
-def switch_head(data: bytes, head: ResponseHead, offered: bytes) -> bytes:
+def switch_head(head: ResponseHead, offered: bytes) -> bytes:
     """Build the 101 response for the client.
 
     Raises:
@@ -404,54 +342,45 @@ def switch_head(data: bytes, head: ResponseHead, offered: bytes) -> bytes:
     """
     if not head.upgrade or head.upgrade not in offered.split(b", "):
         raise bad_response("the server switches to a protocol that the client didn't request")
-    fields = response_head(data, head, None, False, b"")[:-2]
+    fields = response_head(head, None, False, b"")[:-2]
     return fields + b"Connection: Upgrade\r\nUpgrade: " + head.upgrade + b"\r\n\r\n"
 
 
 # Responses
 
 
-def response_head(
-    data: bytes, head: ResponseHead, length: int | None, close: bool, date: bytes
-) -> bytes:
+def response_head(head: ResponseHead, length: int | None, close: bool, date: bytes) -> bytes:
     """Build the response head to send to the client.
 
     Args:
-        data: The received bytes, which start with the head.
         head: The parsed head.
         length: The framing of the body: a number of bytes, CHUNKED or UNTIL_CLOSE. None if no body
             follows, and the server's framing fields are repeated (HEAD, 304).
         close: Whether the connection closes after this response.
         date: The Date to add if the server has sent none.
     """
-    # These responses must not have a Content-Length (RFC 9110 §8.6).
-    no_length = head.status < 200 or head.status == 204
-    dropped = [
-        field
-        for field in head.specials
-        if field.name in _HOP_BY_HOP
-        or field.name == b"transfer-encoding"
-        # A message must not have both a length and chunks (RFC 9112 §6.2).
-        or (field.name == b"content-length" and (no_length or length == CHUNKED))
-        or (field.name == b"trailer" and length != CHUNKED)
-    ]
+    # These responses must not have a Content-Length (RFC 9110 §8.6), and no message may have both a
+    # length and chunks (RFC 9112 §6.2).
+    status = head.status
+    no_length = status < 200 or status == 204
+    if length == CHUNKED:
+        remove = _REMOVE_FOR_CHUNKS
+    else:
+        remove = _REMOVE_FOR_NO_LENGTH if no_length else _REMOVE_FOR_OTHERS
+    rest = remove(b"", head.data[_STATUS_END : head.end - 2]).removeprefix(b" ")
+    if head.options:
+        reason, _, fields = rest.partition(b"\n")
+        rest = b"%b\n%b" % (reason, _without_named(fields, head.options))
 
-    lines = [b"HTTP/1.1 %d %b\r\n" % (head.status, head.reason)]
-    lines += _kept_lines(data, head.line_end + 2, head.end - 2, dropped, head.options)
     if length == CHUNKED or (length is None and head.length == CHUNKED and not no_length):
-        lines.append(b"Transfer-Encoding: chunked\r\n")
-    if not head.dated and head.status >= 200:
-        lines.append(b"Date: " + date + b"\r\n")
-
-    options = [b"close"] if close else []
-    if head.status == 426:
+        rest += b"Transfer-Encoding: chunked\r\n"
+    if not head.dated and status >= 200:
+        rest += b"Date: %b\r\n" % date
+    if status == 426 and head.protocols:
         # Keep the Upgrade field, which names the protocols that the server requires
         # (RFC 9110 §15.5.22).
-        protocols = [field.value for field in head.specials if field.name == b"upgrade"]
-        if protocols:
-            options.append(b"Upgrade")
-            lines.append(b"Upgrade: " + b", ".join(protocols) + b"\r\n")
-    if options:
-        lines.append(b"Connection: " + b", ".join(options) + b"\r\n")
-    lines.append(b"\r\n")
-    return b"".join(lines)
+        options = b"close, Upgrade" if close else b"Upgrade"
+        rest += b"Upgrade: %b\r\nConnection: %b\r\n" % (b", ".join(head.protocols), options)
+    elif close:
+        rest += b"Connection: close\r\n"
+    return b"HTTP/1.1 %d %b\r\n" % (status, rest)

@@ -33,12 +33,11 @@ from __future__ import annotations
 import binascii
 import hmac
 import re
-from collections.abc import Iterable
 from hashlib import blake2b
 from typing import NamedTuple
 
 from gslb.http.client_address import parse_address
-from gslb.http.request_head import Field
+from gslb.http.request_head import Specials
 
 FIELD = b"x-gslb-hop"
 EDGE = "_edge"  # instead of a region's name, which can't begin with an underscore
@@ -173,9 +172,9 @@ def verify(
     return None
 
 
-def is_check(specials: Iterable[Field]) -> bool:
+def is_check(specials: Specials) -> bool:
     """Whether a request with these special fields is a health check."""
-    return any(field.name == FIELD and field.value == CHECK for field in specials)
+    return CHECK in specials.get(FIELD, ())
 
 
 def _mac(parameters: bytes, method: bytes, host: bytes, target: bytes, secret: bytes) -> bytes:

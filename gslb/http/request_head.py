@@ -1,17 +1,22 @@
 """Parses request heads.
 
-One regular expression validates a whole head, and then the framing fields are checked. The parser
-is strict by RFC 9110 and RFC 9112: it rejects a head that two parsers could read differently.
+The parser is strict by RFC 9110 and RFC 9112: it rejects a head that two parsers could read
+differently.
 
-The proxy tries `PLAIN_REQUEST` first, which matches most requests; `parse_request` handles the
-others. Offsets refer to the given bytes, so that a head can be forwarded as slices of them.
+Most fields are *ordinary*: the proxy only checks their syntax, which a regular expression does for
+many lines at once. The few that frame or route a message, or that name its client, are *special*,
+and Python looks at each of them. So a head is read once, and a special field costs only its own
+handling. The expression also takes the special fields that nearly every request has, if they are
+valid: Host, Content-Length and `Connection: keep-alive`.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
-from typing import NamedTuple, NoReturn
+from types import MappingProxyType
+from typing import NoReturn
 
 from gslb.errors import HttpError
 
@@ -43,8 +48,8 @@ CHUNKED = -1
 # once.
 _TOKEN_CHARACTERS = rb"!#$%&'*+\-.^_`|~0-9A-Za-z"
 TOKEN = rb"[" + _TOKEN_CHARACTERS + rb"]++"
-_VALUE = rb":[\t\x20-\x7e\x80-\xff]*+\r\n"  # a negated class would be slower
-FIELD = rb"(?:" + TOKEN + _VALUE + rb")"
+TEXT = rb"[\t\x20-\x7e\x80-\xff]*+"  # a negated class would be slower
+FIELD = rb"(?:" + TOKEN + rb":" + TEXT + rb"\r\n)"
 
 # A strict target is visible ASCII without "#", so it has no fragment. Each "%" must begin a valid
 # escape other than %00.
@@ -56,123 +61,84 @@ _PATH = _STRICT_TARGET.replace(rb"\x26-\x7e", rb"\x26-\x3e\x40-\x7e")
 _TARGET = _PATH + rb"(?:\?[^\x00-\x20#\x7f]*+)?"
 
 
-def names(*field_names: bytes) -> bytes:
-    """Return a pattern for lower-case field names, grouped by their first letters.
+def spellings(*field_names: bytes) -> tuple[bytes, ...]:
+    """Return a pattern for each of these lower-case field names.
 
     A `-` also matches `_` and `.`, which CGI and PHP read alike; see _CRITICAL.
     """
-    groups: dict[bytes, list[bytes]] = {}
-    for name in sorted(field_names):
-        groups.setdefault(name[:1], []).append(name[1:])
-    parts = (first + b"(?:" + b"|".join(rest) + b")" for first, rest in groups.items())
-    return b"|".join(parts).replace(b"-", b"[-_.]")
+    return tuple(name.replace(b"-", b"[-_.]") for name in field_names)
 
 
-def ordinary_field(
-    special: bytes, first_letters: bytes, second: bytes = b""
-) -> tuple[bytes, bytes]:
-    """Return two patterns that together match a field line whose name is not special.
+def ordinary_field(*special: bytes) -> bytes:
+    """Return the alternatives of a pattern for a field line that begins in none of these ways.
 
-    Args:
-        special: The pattern for the special names.
-        first_letters: The first letters of the special names, in lower case.
-        second: A condition on what follows the first letter, for the first pattern.
-
-    Returns:
-        A pattern for the names that begin with another letter, which needs no look-ahead, and one
-        for the remaining names.
+    Each of `special` is a pattern for the start of a line in lower case, and begins with a literal.
+    They are grouped by it, so that a line is compared only with those that have its first letter.
     """
-    either = first_letters + first_letters.upper()
-    rest = rb"[" + _TOKEN_CHARACTERS + rb"]*+" + _VALUE
-    other_letter = rb"[^\x00-\x20\"(),/:;<=>?@\[\\\]{}\x7f-\xff" + either + rb"]"
-    not_special = rb"(?!(?i:" + special + rb"):)[" + either + rb"]"
-    return other_letter + second + rest, not_special + rest
+    groups: dict[bytes, list[bytes]] = {}
+    for start in special:
+        groups.setdefault(start[:1], []).append(start[1:])
+    letters = re.escape(b"".join(groups) + b"".join(groups).upper())
+    starts = [rb"[^\x00-\x20\"(),/:;<=>?@\[\\\]{}\x7f-\xff%b]" % letters]
+    starts += (b"[%b%b](?!(?i:%b))" % (a, a.upper(), b"|".join(rest)) for a, rest in groups.items())
+    return b"|".join(rb"%b[%b]*+:%b\r\n" % (start, _TOKEN_CHARACTERS, TEXT) for start in starts)
 
 
 # The fields of client_certificate.py. Some servers read any punctuation in a name as a hyphen.
 _HYPHEN = rb"[!#$%&'*+\-.^_`|~]"
 CLIENT_CERT = rb"client" + _HYPHEN + rb"cert(?:" + _HYPHEN + rb"(?:chain|subject))?"
 
-REQUEST_SPECIAL = (
-    names(
-        b"host",
-        b"connection",
-        b"content-length",
-        b"transfer-encoding",
-        b"expect",
-        b"upgrade",
-        b"te",
-        b"trailer",
-        b"keep-alive",
-        b"proxy-connection",
-        b"proxy-authenticate",
-        b"proxy-authorization",
-        b"forwarded",
-        b"x-real-ip",
-        b"x-request-id",
-        b"x-gslb-hop",
-        b"x-gslb-probe",
-    )
-    + rb"|x[-_.]forwarded[-_.][a-z0-9_.-]*|"
-    + CLIENT_CERT
-    # gunicorn believes these from a proxy: with `SCRIPT_NAME: /x`, it serves /x/admin as /admin.
-    + rb"|script_name|path_info"
+HOP_BY_HOP = (
+    b"connection",
+    b"keep-alive",
+    b"proxy-connection",
+    b"proxy-authenticate",
+    b"proxy-authorization",
+    b"te",
+    b"transfer-encoding",
+    b"upgrade",
 )
+_SPECIAL_NAMES = (
+    *spellings(b"host", b"content-length", b"expect", b"trailer", *HOP_BY_HOP),
+    *spellings(b"forwarded", b"x-real-ip", b"x-request-id", b"x-gslb-hop", b"x-gslb-probe"),
+    rb"x[-_.]forwarded[-_.][a-z0-9_.-]*",
+    CLIENT_CERT,
+    # gunicorn believes these from a proxy: with `SCRIPT_NAME: /x`, it serves /x/admin as /admin.
+    b"script_name",
+    b"path_info",
+)
+REQUEST_SPECIAL = tuple(name + b":" for name in _SPECIAL_NAMES)
 
 # NTLM and Kerberos (Negotiate, Nego2) authenticate the connection to the server, and not the
-# request.
-_CONNECTION_LOGIN = rb"uthorization:[ \t]*+(?:nego|ntlm)"
-is_connection_login = re.compile(rb"\n(?i:a" + _CONNECTION_LOGIN + rb")").search
+# request. Only with them is Authorization a special field.
+_CONNECTION_LOGIN = rb"authorization:[ \t]*+(?:nego|ntlm)"
+is_connection_login = re.compile(rb"\n(?i:" + _CONNECTION_LOGIN + rb")").search
 
 _METHOD_OVERRIDE = re.compile(
     rb"\nx-(?:http-method-override|http-method|method-override):([^\r]*)", re.IGNORECASE
 )
 
-# Together, these match a field line whose name isn't special. The second needs a look-ahead, which
-# would slow down the many `Sec-` fields if "s" were among its letters.
-_ORDINARY, _ORDINARY_CAREFUL = ordinary_field(
-    REQUEST_SPECIAL, b"cefhkptux", rb"(?!(?i:cript_name:|" + _CONNECTION_LOGIN + rb"))"
-)
-_HOST_VALUE = rb"[A-Za-z0-9._~-]{1,255}+(?::[0-9]{0,5}+)?"
-
+_HOST_VALUE = rb"(?:[A-Za-z0-9._~-]{1,255}+|\[[0-9A-Fa-f:.]{2,45}+\])(?::[0-9]{0,5}+)?"
+_HOST_LINE = rb"[Hh][Oo][Ss][Tt]: ?(" + _HOST_VALUE + rb")\r\n"
+# `%b` is a condition, so that only the first line of its kind matches.
+LENGTH_LINE = rb"[Cc]ontent-[Ll]ength:%%b ?([0-9]{1,%d})\r\n" % LENGTH_DIGITS_MAX
 # This is the only Connection field that the proxy would send itself.
 KEEP_ALIVE = rb"[Cc]onnection: ?[Kk]eep-[Aa]live\r\n"
 
-# Matches most requests in one pass: those that can be forwarded unchanged, with our own lines
-# appended. The groups are the method, the target, the host and Content-Length. All other requests
-# go to `parse_request`, as do heads of more than PLAIN_HEAD_BYTES_MAX, because this pattern checks
-# no limits.
-_AFTER_METHOD = rb" (/" + _TARGET + rb") HTTP/1\.1"
-_PLAIN_LINE = rb"((?!TRACE |CONNECT )[A-Z][A-Z_-]{0,31}+)" + _AFTER_METHOD
-_HOST_LINE = rb"[Hh][Oo][Ss][Tt]: ?(" + _HOST_VALUE + rb")\r\n"
-# For HTTP/2, these check the parts of PLAIN_REQUEST separately: the first two lines, and a name.
-PLAIN_START = re.compile(_PLAIN_LINE + rb"\r\n" + _HOST_LINE).match
-is_ordinary_name = re.compile(rb"(?!(?i:" + REQUEST_SPECIAL + rb")\Z)" + TOKEN).fullmatch
-PLAIN_REQUEST = re.compile(
-    _PLAIN_LINE + rb"\r\n"
-    rb"(?:"
-    + b"|".join((_ORDINARY, KEEP_ALIVE, _ORDINARY_CAREFUL))
-    + rb"){0,31}"
-    + _HOST_LINE
-    + rb"(?:"
-    + b"|".join(
-        (
-            _ORDINARY,
-            KEEP_ALIVE,
-            rb"[Cc]ontent-[Ll]ength:(?(4)(?!)) ?([0-9]{1,15})\r\n",
-            _ORDINARY_CAREFUL,
-        )
-    )
-    + rb"){0,96}\r\n"
+_METHOD_NAME = rb"[A-Z][A-Z_-]{0,31}+"
+_ALLOWED_METHOD = rb"((?!TRACE |CONNECT )" + _METHOD_NAME + rb")"
+# HTTP/2 has the fields one by one, and checks the first two lines and each name with these.
+PLAIN_START = re.compile(
+    _ALLOWED_METHOD + rb" (/" + _TARGET + rb") HTTP/1\.1\r\n" + _HOST_LINE
 ).match
-_REQUEST_LINE = re.compile(rb"(" + TOKEN + rb") (\S++) HTTP/(\d)\.(\d)").fullmatch
+is_ordinary_name = re.compile(rb"(?!(?i:%b)\Z)%b" % (b"|".join(_SPECIAL_NAMES), TOKEN)).fullmatch
+_REQUEST_LINE = re.compile(rb"(" + TOKEN + rb") (\S++) HTTP/(\d)\.\d").fullmatch
 _ANY_TARGET = re.compile(_TARGET).fullmatch
 # Unlike `_ANY_TARGET`, this also requires the query to be valid (RFC 3986 §3.4).
 is_strict_target = re.compile(_STRICT_TARGET).fullmatch
 _ABSOLUTE = re.compile(rb"(?i:(https?))://([^/?]*)(.*)").fullmatch
-HOST = re.compile(_HOST_VALUE + rb"|\[[0-9A-Fa-f:.]{2,45}\](?::[0-9]{0,5})?").fullmatch
-_METHOD = re.compile(rb"[A-Z][A-Z_-]{0,31}").fullmatch
-_FIELD_LINES = re.compile(FIELD + b"*").fullmatch
+HOST = re.compile(_HOST_VALUE).fullmatch
+_METHOD = re.compile(_METHOD_NAME).fullmatch
 _FIELD_LINE = re.compile(FIELD).fullmatch
 # Empty lines before a request are ignored (RFC 9112 §2.2).
 EMPTY_LINES = re.compile(rb"(?:\r\n)+").match
@@ -186,77 +152,291 @@ _find_control_byte = re.compile(rb"[\x00-\x08\x0a-\x1f\x7f](?<!\r\n)(?!(?<=\r)(?
 ALLOWED_METHODS = b"GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"
 # Fields that frame or route a message. A request is rejected if it spells one with underscores,
 # which CGI-like servers read as the same field, or if its Connection field names one.
-_CRITICAL = frozenset({b"host", b"content-length", b"transfer-encoding", b"expect", b"connection"})
+_SINGLETONS = frozenset({b"host", b"content-length", b"transfer-encoding", b"expect"})
+_CRITICAL = _SINGLETONS | {b"connection"}
+_ALIASES = frozenset({b"content_length", b"transfer_encoding"})
 _CONNECTION_ONLY = frozenset({b"close", b"keep-alive", b"te", b"upgrade", b"proxy-connection"})
+_COMMON_OPTIONS = {name: frozenset({name}) for name in _CONNECTION_ONLY}
+_SLASH = ord("/")
+
+# The values of the special fields of a head by lower-case name, in order and without outer blanks.
+Specials = Mapping[bytes, Sequence[bytes]]
+NO_SPECIALS: Specials = MappingProxyType({})
+
+# A special field as it was received: its whole line, its name, its value without leading blanks,
+# and the ordinary lines that follow it.
+SpecialLine = tuple[bytes, bytes, bytes, bytes]
 
 
-# The groups of PLAIN_REQUEST: the method, the target, the host, and Content-Length if there is one.
-PlainHead = tuple[bytes, ...]
-
-
-class Field(NamedTuple):
-    """A special field line: its lower-case name, its value as received, and its offsets."""
-
-    name: bytes
-    value: bytes
-    start: int
-    end: int
-
-
-class RequestHead(NamedTuple):
+class RequestHead:
     """A valid request head.
+
+    It is made from what nearly every head has. `read_specials` adds the rest, if there is any. The
+    defaults are in the class, so that a request pays only for the attributes that it needs.
 
     Attributes:
         method: The method.
         target: The target to forward: origin-form, or `*`.
-        minor: The minor version of HTTP/1.
         host: `host[:port]` in lower case, from an absolute-form target if there is one. It can be
             b"" only with HTTP/1.0.
         length: The length of the body, or CHUNKED.
+        end: The offset of the body.
+        minor: The minor version of HTTP/1.
         close: Whether the connection closes after the response.
         continues: Whether the request has `Expect: 100-continue`.
         upgrade: The requested protocols in lower case; b"" without a valid upgrade request.
         trailers: Whether the request has `TE: trailers`.
         absolute: Whether the target was not in origin-form.
         options: The other fields that Connection names.
-        specials: The special fields, in order.
-        end: The offset of the body.
+        is_login: Whether it `is_connection_login`.
+        is_plain: Whether all its lines can be forwarded as they came.
+        specials: The special fields. Those that are among the other attributes may be missing.
+        first_lines: See `read_specials`.
+        special_lines: The same.
     """
 
-    method: bytes
-    target: bytes
-    minor: int
-    host: bytes
-    length: int
-    close: bool
-    continues: bool
-    upgrade: bytes
-    trailers: bool
-    absolute: bool
-    options: frozenset[bytes]
-    specials: tuple[Field, ...]
-    end: int
+    minor = 1
+    close = False
+    continues = False
+    upgrade = b""
+    trailers = False
+    absolute = False
+    options: frozenset[bytes] = frozenset()
+    is_login = False
+    is_plain = True
+    specials = NO_SPECIALS
+    first_lines = b""
+    special_lines: Sequence[SpecialLine] = ()
+
+    def __init__(
+        self, method: bytes, target: bytes, host: bytes, length: bytes | None, end: int
+    ) -> None:
+        """Take valid parts. `host` and `length` are empty if `read_specials` is to find them."""
+        self.method = method
+        self.target = target
+        self.host = host.lower()
+        self.length = int(length) if length else 0
+        self.end = end
+
+    def read_specials(
+        self,
+        first_lines: bytes,
+        lines: Sequence[SpecialLine],
+        *,
+        has_length: bool,
+        minor: int = 1,
+        scheme: bytes = b"",
+    ) -> None:
+        """Check and evaluate the special fields. The syntax of all lines must be valid.
+
+        Args:
+            first_lines: The field lines before `lines`, without `Connection: keep-alive`.
+            lines: All other field lines.
+            has_length: Whether `first_lines` has a Content-Length.
+            minor: The minor version of HTTP/1.
+            scheme: See `RequestParser.parse`.
+
+        Raises:
+            HttpError: The head is invalid.
+        """
+        specials = {b"host": [self.host]} if self.host else {}
+        if has_length:
+            specials[b"content-length"] = [b"%d" % self.length]
+        self.specials = specials
+        self.first_lines = first_lines
+        self.special_lines = lines
+        self._collect(lines, specials)
+
+        if not self.host:
+            self.host = _parse_host(specials.get(b"host"), minor)
+        # The authority in an absolute target takes precedence over the Host field.
+        if self.target[0] != _SLASH:
+            self.target, self.host = _split_absolute(self.method, self.target, self.host, scheme)
+            self.absolute = True
+            self.is_plain = False
+        if minor != 1:
+            self.is_plain = False
+            self.minor = minor
+            self.close = self.close or minor == 0
+        if b"transfer-encoding" in specials or b"content-length" in specials:
+            self.length = _request_length(specials, minor)
+        if b"expect" in specials and minor:
+            self.continues = _expects_continue(specials[b"expect"][0])
+        if b"te" in specials:
+            codings = b",".join(specials[b"te"]).lower().replace(b" ", b"")
+            self.trailers = b"trailers" in codings.split(b",")
+        if self.options:
+            # An Upgrade field counts only in HTTP/1.1, and only if Connection names it.
+            if b"upgrade" in self.options and minor:
+                self.upgrade = b",".join(specials.get(b"upgrade", ())).lower()
+            self.options -= _CONNECTION_ONLY
+        self.is_login = b"authorization" in specials
+
+    def _collect(self, lines: Sequence[SpecialLine], specials: dict[bytes, list[bytes]]) -> None:
+        """Add the values to `specials`, and reject the first line that isn't allowed."""
+        is_plain = True
+        for line, spelled, padded, _ in lines:
+            name = spelled.lower()
+            value = padded.rstrip(b" \t")
+            if name not in specials:
+                specials[name] = [value]
+            elif name in _SINGLETONS:
+                raise bad_request("doubled_field", f"more than one {name.decode()} field")
+            else:
+                specials[name].append(value)
+
+            if name == b"connection":
+                self._read_connection(value)
+            elif name in _ALIASES:
+                raise bad_request("field_alias", "a framing field spelled with an underscore")
+            is_plain = is_plain and _is_forwardable(name, value, line)
+        self.is_plain = is_plain
+
+    def _read_connection(self, value: bytes) -> None:
+        named = connection_options(value)
+        if named is None or named & _CRITICAL:
+            raise bad_request(
+                "bad_connection", "the Connection field is malformed or names a forbidden field"
+            )
+        self.options |= named
+        self.close = b"close" in self.options
 
 
-@lru_cache(maxsize=16)
-def _special_line(extra_special: bytes) -> re.Pattern[bytes]:
-    """Return the pattern for a special field of a head in lower case.
+def _is_forwardable(name: bytes, value: bytes, line: bytes) -> bool:
+    """Whether the proxy would send a special field in the same form."""
+    if name == b"connection":
+        return value.lower() == b"keep-alive"
+    if name == b"transfer-encoding":
+        return line.endswith(b": chunked\r\n")  # with a tab there, llhttp sees another coding
+    return name in (b"host", b"content-length", b"authorization")
 
-    Its literal newline lets the search skip from line to line with memchr. As in `names`, a
-    `-` also matches `_` and `.`. An empty `extra_special` matches no line of a valid head.
+
+class RequestParser:
+    """Parses request heads. Compiling one takes milliseconds, so get it from `request_parser`.
+
+    Attributes:
+        head_bytes_max: The limit of a head. Those of the target and the fields follow from it.
+        extra_special: The lower-case name of a further special field, or b"".
     """
-    return re.compile(
-        rb"\n(%b|%b):[ \t]*+([^\r]*+)"
-        % (REQUEST_SPECIAL, re.escape(extra_special).replace(rb"\-", b"[-_.]"))
-    )
+
+    def __init__(self, head_bytes_max: int, extra_special: bytes) -> None:
+        self.head_bytes_max = head_bytes_max
+        self.extra_special = extra_special
+        self._fields_max = head_bytes_max // BYTES_PER_FIELD
+        extra = spellings(extra_special + b":") if extra_special else ()
+        ordinary = ordinary_field(*REQUEST_SPECIAL, _CONNECTION_LOGIN, *extra)
+
+        # This matches a valid request line, and the lines up to the first that needs Python. The
+        # groups are the method, a mark for an absolute target, the target, the minor version unless
+        # it is 1, Host, Content-Length, KEEP_ALIVE, and the empty line if it comes next. Since the
+        # match can end anywhere, it never backtracks.
+        self._match_start = re.compile(
+            rb"%b (?=[^ ]{1,%d}+ )(?:(?=/)|())(%b) HTTP/1\.(?:1|([0-9]))\r\n"
+            rb"(?:%b|(?(2)(?!))(?(5)(?!))%b|%b|(?(7)(?!))(%b)){0,%d}(\r\n)?"
+            % (
+                _ALLOWED_METHOD,
+                head_bytes_max // TARGET_SHARE,
+                _TARGET,
+                ordinary,
+                _HOST_LINE,
+                LENGTH_LINE % rb"(?(6)(?!))",
+                KEEP_ALIVE,
+                self._fields_max,
+            )
+        ).match
+        # This finds each further SpecialLine. At an invalid line, it ends with an empty one.
+        self._find_specials = re.compile(
+            rb"((%b):[ \t]*+(%b)\r\n)((?:%b)*)|(?s:.+)" % (TOKEN, TEXT, ordinary)
+        ).findall
+
+    def parse(self, data: bytes, scanned: int = 0, scheme: bytes = b"http") -> RequestHead | None:
+        """Parse the request head at the start of `data`.
+
+        Args:
+            data: The received bytes.
+            scanned: How many bytes of `data` earlier calls have seen.
+            scheme: The scheme that an absolute target must have: b"https" on a TLS connection, and
+                b"" for any, if a proxy may have terminated TLS.
+
+        Returns:
+            The head, or None while it is incomplete.
+
+        Raises:
+            HttpError: The head is invalid. The connection must be closed after the error response
+                (RFC 9112 §2.2, §11.2).
+        """
+        # A head that trickles in is matched only when it is complete. The search resumes three
+        # bytes early, because the terminator may span two reads.
+        if scanned and data.find(b"\r\n\r\n", max(0, scanned - 3)) < 0:
+            match = None
+        else:
+            match = self._match_start(data, 0, self.head_bytes_max)
+        if match is None:
+            self._raise_unless_incomplete(data, scanned)
+            return None
+
+        method, _, target, minor, host, length, keep_alive, empty_line = match.groups(b"")
+        head = RequestHead(method, target, host, length, match.end())
+        if minor or not (host and empty_line):
+            start = head.end - len(empty_line)
+            head.end = end = data.find(b"\r\n\r\n", start - 2, self.head_bytes_max) + 4
+            lines = self._find_specials(data, start, end - 2)
+            if end < start or (lines and not lines[-1][0]) or self._has_too_many_fields(data, end):
+                self._raise_unless_incomplete(data, scanned)
+                return None
+
+            first_lines = data[data.index(b"\n") : start]
+            if keep_alive:
+                first_lines = first_lines.replace(b"\n" + keep_alive, b"\n")
+            head.read_specials(
+                first_lines[1:],
+                lines,
+                has_length=bool(length),
+                minor=int(minor or 1),
+                scheme=scheme,
+            )
+        return head
+
+    def _has_too_many_fields(self, data: bytes, end: int) -> bool:
+        return data.count(b"\n", 0, end) > self._fields_max + 2
+
+    def _raise_unless_incomplete(self, data: bytes, scanned: int) -> None:
+        """Find out why the expressions don't match a head."""
+        head_bytes_max = self.head_bytes_max
+        end = data.find(b"\r\n\r\n", max(0, scanned - 3)) + 4
+        if end < 4:
+            _check_partial(data, head_bytes_max, scanned)
+            return
+        if end > head_bytes_max:
+            _raise_too_large(data, head_bytes_max)
+
+        line, *field_lines = data[: end - 4].split(b"\r\n")
+        _check_request_line(line, head_bytes_max // TARGET_SHARE)
+        for field_line in field_lines:
+            _check_field_line(field_line)
+        raise bad_request("too_many_fields", f"more than {self._fields_max} header fields", 431)
 
 
-def plain_request(methods: bytes, query: bytes, *lines: bytes) -> bytes:
-    """Return a pattern like PLAIN_REQUEST for only these methods, queries and field lines.
+_cached_parser = lru_cache(maxsize=16)(RequestParser)
 
-    Host and KEEP_ALIVE are always allowed.
+
+def request_parser(head_bytes_max: int = HEAD_BYTES_MAX, real_ip_header: str = "") -> RequestParser:
+    """Return the parser for a limit, for which the field that names the client is special, too."""
+    name = real_ip_header.encode()
+    return _cached_parser(head_bytes_max, name if is_ordinary_name(name) else b"")
+
+
+def parse_request(data: bytes) -> RequestHead | None:
+    """Parse a head with the default settings: see `RequestParser.parse`."""
+    return request_parser().parse(data)
+
+
+def plain_request(methods: bytes, query: bytes, field_line: bytes) -> bytes:
+    """Return a pattern for a head with only these methods, queries and field lines.
+
+    Host and KEEP_ALIVE are always allowed. The groups are the target and the host.
     """
-    line = rb"(?:" + b"|".join((*lines, KEEP_ALIVE)) + rb")"
+    line = rb"(?:" + field_line + b"|" + KEEP_ALIVE + rb")"
     first = rb"(?:" + methods + rb") (/" + _PATH + rb"(?:" + query + rb")?) HTTP/1\.1\r\n"
     return first + line + rb"{0,31}?" + _HOST_LINE + line + rb"{0,96}\r\n"
 
@@ -264,26 +444,6 @@ def plain_request(methods: bytes, query: bytes, *lines: bytes) -> bytes:
 def bad_request(reason: str, message: str, status: int = 400) -> HttpError:
     """Return the error for an invalid request."""
     return HttpError(message, blame="client", status=status, reason=reason)
-
-
-def request_specials(head: bytes, extra_special: bytes = b"") -> tuple[Field, ...]:
-    """Return the special fields of a valid request head, in order."""
-    return special_fields(_special_line(extra_special), head)
-
-
-def extra_special_for(real_ip_header: str) -> bytes:
-    """Return the name of a `real_ip_header` that PLAIN_REQUEST doesn't know as special, or b""."""
-    name = real_ip_header.encode()
-    return name if is_ordinary_name(name) else b""
-
-
-def special_fields(expression: re.Pattern[bytes], head: bytes) -> tuple[Field, ...]:
-    """Return the fields of a valid head that `expression` matches, in order."""
-    fields = []
-    for match in expression.finditer(head.lower()):
-        value = head[match.start(2) : match.end(2)].rstrip(b" \t")
-        fields.append(Field(match[1], value, match.start() + 1, match.end() + 2))
-    return tuple(fields)
 
 
 def parse_length(value: bytes) -> int | None:
@@ -298,58 +458,15 @@ def is_target(target: bytes) -> bool:
 
 def connection_options(value: bytes) -> frozenset[bytes] | None:
     """Return the options of a Connection field in lower case, or None if it is malformed."""
+    value = value.lower()
+    if value in _COMMON_OPTIONS:
+        return _COMMON_OPTIONS[value]
     if _TOKENS(value) is None:
         return None
-    return frozenset(option.strip(b" \t").lower() for option in value.split(b",")) - {b""}
+    return frozenset(value.replace(b",", b" ").split())
 
 
-# Requests
-
-
-def parse_request(
-    data: bytes,
-    head_bytes_max: int = HEAD_BYTES_MAX,
-    scanned: int = 0,
-    scheme: bytes = b"http",
-    extra_special: bytes = b"",
-) -> RequestHead | None:
-    """Parse the request head at the start of `data`.
-
-    Args:
-        data: The received bytes.
-        head_bytes_max: The limit of the head. Those of the target and the fields follow from it.
-        scanned: How many bytes of `data` earlier calls have seen.
-        scheme: The scheme that an absolute target must have: b"https" on a TLS connection, and b""
-            for any, if a proxy may have terminated TLS.
-        extra_special: The lower-case name of a further special field; see `extra_special_for`.
-
-    Returns:
-        The head, or None while it is incomplete.
-
-    Raises:
-        HttpError: The head is invalid. The connection must be closed after the error response (RFC
-            9112 §2.2, §11.2).
-    """
-    # Resume the search three bytes early, because the terminator may span two reads.
-    end = data.find(b"\r\n\r\n", max(0, scanned - 3)) + 4
-    if end < 4:
-        _check_partial(data, head_bytes_max, scanned)
-        return None
-    if end > head_bytes_max:
-        _raise_too_large(data, head_bytes_max)
-
-    head = data[:end]
-    line, _, rest = head.partition(b"\r\n")
-    method, target, minor = _parse_request_line(line, head_bytes_max // TARGET_SHARE)
-
-    # Validate all field lines with one match, and look for the cause only if that fails.
-    if _FIELD_LINES(rest, 0, len(rest) - 2) is None:
-        _raise_field_error(rest)
-    fields_max = head_bytes_max // BYTES_PER_FIELD
-    if rest.count(b"\n") > fields_max + 1:
-        raise bad_request("too_many_fields", f"more than {fields_max} header fields", 431)
-
-    return _build_head(method, target, minor, request_specials(head, extra_special), end, scheme)
+# Errors
 
 
 def _check_partial(data: bytes, head_bytes_max: int, scanned: int) -> None:
@@ -379,8 +496,8 @@ def _raise_too_large(data: bytes, head_bytes_max: int) -> NoReturn:
     raise bad_request("head_too_large", "the request head is too large", 431)
 
 
-def _parse_request_line(line: bytes, target_bytes_max: int) -> tuple[bytes, bytes, int]:
-    """Parse a request line into its method, its target and the minor version of HTTP/1."""
+def _check_request_line(line: bytes, target_bytes_max: int) -> None:
+    """Raise the error for an invalid request line."""
     _check_bytes(line)
     match = _REQUEST_LINE(line)
     if match is None:
@@ -388,7 +505,7 @@ def _parse_request_line(line: bytes, target_bytes_max: int) -> tuple[bytes, byte
             raise bad_request("bad_target", "a space in the request target")
         raise bad_request("bad_request_line", "the request line is malformed")
 
-    method, target, major, minor = match.groups()
+    method, target, major = match.groups()
     if major != b"1":
         raise bad_request("bad_version", "only HTTP/1.0 and HTTP/1.1 are supported", 505)
     if len(target) > target_bytes_max:
@@ -402,90 +519,35 @@ def _parse_request_line(line: bytes, target_bytes_max: int) -> tuple[bytes, byte
             "bad_target", "the request target has a fragment or a byte that is not allowed"
         )
 
-    return method, target, int(minor)
+
+def _check_field_line(line: bytes) -> None:
+    """Raise the error for an invalid field line (RFC 9112 §5)."""
+    if _FIELD_LINE(line + b"\r\n"):
+        return
+    if line[:1] in (b" ", b"\t"):
+        raise bad_request("obs_fold", "a folded or indented field line")
+    name, colon, _ = line.partition(b":")
+    if colon and name != name.rstrip(b" \t"):
+        raise bad_request("space_before_colon", "whitespace between a field name and its colon")
+    _check_bytes(line)
+    raise bad_request("bad_field", "a field line without a valid name and a colon")
 
 
-def _raise_field_error(rest: bytes) -> NoReturn:
-    """Raise the error for the first invalid field line (RFC 9112 §5)."""
-    for line in rest[:-2].split(b"\r\n"):
-        if _FIELD_LINE(line + b"\r\n"):
-            continue
-
-        if line[:1] in (b" ", b"\t"):
-            raise bad_request("obs_fold", "a folded or indented field line")
-        name, colon, _ = line.partition(b":")
-        if colon and name != name.rstrip(b" \t"):
-            raise bad_request("space_before_colon", "whitespace between a field name and its colon")
-        _check_bytes(line)
-        raise bad_request("bad_field", "a field line without a valid name and a colon")
-    raise bad_request("bad_field", "the field lines are malformed")
+# Special fields
 
 
-def _build_head(
-    method: bytes, target: bytes, minor: int, specials: tuple[Field, ...], end: int, scheme: bytes
-) -> RequestHead:
-    """Check the special fields, and build the RequestHead."""
-    # Collect the fields that may appear only once, and the options of all Connection fields.
-    singletons: dict[bytes, bytes] = {}
-    options: frozenset[bytes] = frozenset()
-    trailers = False
-    for name, value, _, _ in specials:
-        if name in (b"host", b"content-length", b"transfer-encoding", b"expect"):
-            if name in singletons:
-                raise bad_request("doubled_field", f"more than one {name.decode()} field")
-            singletons[name] = value
-        elif name == b"connection":
-            named = connection_options(value)
-            if named is None or named & _CRITICAL:
-                raise bad_request(
-                    "bad_connection", "the Connection field is malformed or names a forbidden field"
-                )
-            options |= named
-        elif name == b"te":
-            trailers = trailers or b"trailers" in value.lower().replace(b" ", b"").split(b",")
-        elif b"_" in name and name.replace(b"_", b"-") in _CRITICAL:
-            raise bad_request("field_alias", "a framing field spelled with an underscore")
-
-    # The authority in an absolute target takes precedence over the Host field.
-    host = _parse_host(singletons.get(b"host"), minor)
-    absolute = target[:1] != b"/"
-    if absolute:
-        target, host = _split_absolute_target(method, target, host, scheme)
-
-    # An Upgrade field counts only in HTTP/1.1, and only if Connection names it.
-    upgrade = b""
-    if b"upgrade" in options and minor:
-        upgrade = b",".join(field.value.lower() for field in specials if field.name == b"upgrade")
-
-    return RequestHead(
-        method=method,
-        target=target,
-        minor=minor,
-        host=host,
-        length=_request_length(singletons, minor),
-        close=minor == 0 or b"close" in options,
-        continues=_expects_continue(singletons.get(b"expect"), minor),
-        upgrade=upgrade,
-        trailers=trailers,
-        absolute=absolute,
-        options=options - _CONNECTION_ONLY,
-        specials=specials,
-        end=end,
-    )
-
-
-def _parse_host(value: bytes | None, minor: int) -> bytes:
+def _parse_host(values: Sequence[bytes] | None, minor: int) -> bytes:
     """Validate the Host field and return it in lower case. Only HTTP/1.0 may omit it."""
-    if value is None:
+    if values is None:
         if minor:
             raise bad_request("missing_host", "HTTP/1.1 requires a Host field")
         return b""
-    if HOST(value) is None:
+    if HOST(values[0]) is None:
         raise bad_request("bad_host", "the Host field is malformed")
-    return value.lower()
+    return values[0].lower()
 
 
-def _split_absolute_target(
+def _split_absolute(
     method: bytes, target: bytes, host: bytes, scheme: bytes
 ) -> tuple[bytes, bytes]:
     """Split another form of target into origin-form and authority (RFC 9112 §3.2.2, §3.2.4)."""
@@ -509,14 +571,12 @@ def _split_absolute_target(
     return rest if rest[:1] == b"/" else b"/" + rest, match[2].lower()
 
 
-def _request_length(singletons: dict[bytes, bytes], minor: int) -> int:
-    """Return the length of the body (RFC 9112 §6.3), which is 0 without framing fields."""
-    coding = singletons.get(b"transfer-encoding")
-    length = singletons.get(b"content-length")
-
+def _request_length(specials: Specials, minor: int) -> int:
+    """Return the length of the body of a request with framing fields (RFC 9112 §6.3)."""
     # Reject ambiguous framing, which would allow request smuggling.
-    if coding is not None:
-        if length is not None:
+    if b"transfer-encoding" in specials:
+        coding = specials[b"transfer-encoding"][0]
+        if b"content-length" in specials:
             raise bad_request("length_and_coding", "both Content-Length and Transfer-Encoding")
         if minor == 0:
             raise bad_request("coding_in_1_0", "Transfer-Encoding with HTTP/1.0")
@@ -530,18 +590,14 @@ def _request_length(singletons: dict[bytes, bytes], minor: int) -> int:
             )
         return CHUNKED
 
-    if length is None:
-        return 0
-    parsed = parse_length(length)
+    parsed = parse_length(specials[b"content-length"][0])
     if parsed is None:
         raise bad_request("bad_length", "the Content-Length is malformed")
     return parsed
 
 
-def _expects_continue(value: bytes | None, minor: int) -> bool:
+def _expects_continue(value: bytes) -> bool:
     """Whether the client waits for 100 Continue (RFC 9110 §10.1.1)."""
-    if value is None or minor == 0:
-        return False
     if value.lower() != b"100-continue":
         raise bad_request("bad_expect", "the expectation can't be met", 417)
     return True

@@ -1,6 +1,7 @@
 """Parses response heads.
 
-The proxy tries `PLAIN_RESPONSE` first, and calls `parse_response` for all other responses.
+As in request_head.py, one regular expression checks the syntax of a head, and takes the special
+fields that nearly every response has. Python looks only at the other special fields.
 
 Many servers violate HTTP, and other load balancers still deliver their responses. So an invalid
 head with only one possible meaning is corrected, and the connection to the server is closed after
@@ -12,81 +13,65 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from gslb.errors import HttpError
 from gslb.http.request_head import (
     CHUNKED,
     FIELD,
     FIELDS_MAX,
+    HOP_BY_HOP,
     KEEP_ALIVE,
+    LENGTH_LINE,
+    TEXT,
     TOKEN,
-    Field,
     connection_options,
-    names,
     ordinary_field,
     parse_length,
-    special_fields,
+    spellings,
 )
 
 UNTIL_CLOSE = -2  # the length of a body that ends with the connection
 RESPONSE_HEAD_BYTES_MAX = 65_536  # by default nginx takes 4 KiB, HAProxy 16 KiB and Envoy 60 KiB
 RESPONSE_FIELDS_MAX = 1_024
+_FIELDS_BYTES_MIN = RESPONSE_FIELDS_MAX * len(b"a:\r\n")  # a shorter head can't have too many
 SHOWN_BYTES_MAX = 64  # bytes of invalid data that an error shows
-_REASON = rb"[\t\x20-\x7e\x80-\xff]*+"
-RESPONSE_SPECIAL = names(
-    b"connection",
-    b"content-length",
-    b"transfer-encoding",
-    b"trailer",
-    b"te",
-    b"keep-alive",
-    b"upgrade",
-    b"date",
-    b"proxy-connection",
-    b"proxy-authenticate",
-    b"proxy-authorization",
+_SPECIAL = spellings(b"content-length:", b"date:", b"trailer:", *(a + b":" for a in HOP_BY_HOP))
+
+# A response with another status needs a closer look: a 204 or 304 has no body, a 401 may begin a
+# login (see `is_connection_challenge`), a 421 may send the request to another region, and a 5xx is
+# counted. An absolute Location may have to be corrected. The most common status skips that search.
+_PLAIN_STATUS = (
+    rb"200 |(?!204|304|401|421)[2-4][0-9]{2} (?!(?:[^\r]++\r\n)+?(?i:location:[ \t]*+http))"
 )
-_ORDINARY, _ORDINARY_CAREFUL = ordinary_field(RESPONSE_SPECIAL, b"cdkptu")
 
-# Looks ahead from the status code of a head. The most common one skips the search.
-_NO_ABSOLUTE_LOCATION = rb"(?!(?!200)(?:[^\r]++\r\n)+?(?i:location:[ \t]*+http))"
-
-# Matches most responses in one pass: final ones with a length and a Date, and no field to remove or
-# add. The groups are the status, Content-Length, a colon for the Date, and "chunked"; either the
-# second or the last one matches. It doesn't check the size of the head: the caller passes
-# RESPONSE_HEAD_BYTES_MAX as the end. It doesn't match a 401 (see `is_connection_challenge`), a 421
-# (the request may go to another region), or a 5xx (so that only these cost the time to count them).
-# Nor does it match a status above 200 with an absolute Location, which may have to be corrected.
-PLAIN_RESPONSE = re.compile(
-    rb"HTTP/1\.1 "
-    + _NO_ABSOLUTE_LOCATION
-    + rb"((?!204|304|401|421)[2-4][0-9]{2}) "
-    + _REASON
-    + rb"\r\n"
-    rb"(?:"
-    + b"|".join(
-        (
-            _ORDINARY,
-            rb"[Cc]ontent-[Ll]ength:(?(2)(?!))(?(4)(?!)) ?([0-9]{1,15})\r\n",
-            rb"[Dd]ate(:)[\t\x20-\x7e]*+\r\n",
-            KEEP_ALIVE,
-            rb"[Tt]ransfer-[Ee]ncoding:(?(2)(?!))(?(4)(?!)) ?(chunked)\r\n",
-            _ORDINARY_CAREFUL,
-        )
+# The numbers of the groups in `_match_head`.
+_OLD_VERSION, _USUAL, _STATUS, _LENGTH, _DATE, _CHUNKS, _OTHER_LINES, _END, _PLAIN = range(1, 10)
+# This matches a valid status line, and the lines that need no Python. If the rest of the head is
+# valid, it matches that, too. Since the match can end before it, it never backtracks far.
+_match_head = re.compile(
+    rb"HTTP/1\.(?:1|(0)) (?:(?=%b)()|)([1-9][0-9]{2})(?: %b)?\r\n(?:%b){0,%d}"
+    rb"(?:(%b+)?(\r\n)(?:(?(1)(?!))(?(7)(?!))(?(2)|(?!))(?(5)|(?!))(?(4)|(?(6)|(?!)))()|)|)"
+    % (
+        _PLAIN_STATUS,
+        TEXT,
+        b"|".join(
+            (
+                ordinary_field(*_SPECIAL),
+                LENGTH_LINE % rb"(?(4)(?!))(?(6)(?!))",
+                rb"[Dd]ate(:)[\t\x20-\x7e]*+\r\n",
+                KEEP_ALIVE + rb"(?(1)(?!))",
+                rb"[Tt]ransfer-[Ee]ncoding:(?(4)(?!))(?(6)(?!)) ?(chunked)\r\n",
+            )
+        ),
+        FIELDS_MAX,
+        FIELD,
     )
-    + b"){0,"
-    + str(FIELDS_MAX).encode()
-    + rb"}\r\n(?(3)(?(2)|(?(4)|(?!)))|(?!))"
 ).match
-_ANY_RESPONSE = re.compile(
-    rb"HTTP/1\.([01]) ([1-9][0-9]{2})(?: ("
-    + _REASON
-    + rb"))?\r\n"
-    + FIELD
-    + rb"{0,%d}\r\n" % RESPONSE_FIELDS_MAX
-).fullmatch
-_RESPONSE_SPECIAL_LINE = re.compile(rb"\n(" + RESPONSE_SPECIAL + rb"):[ \t]*+([^\r]*+)")
+_find_specials = re.compile(
+    rb"\n(?=[CDKTUcdktu])"
+    rb"((?i:connection|keep-alive|upgrade|date|content-length|transfer-encoding)):[ \t]*+([^\r]*+)"
+).findall
+_FRAMING_LINE = re.compile(rb"\r\n(?i:content-length|transfer-encoding):[^\r]*+")
 _KEEP_ALIVE_TIMEOUT = re.compile(rb"(?i)\btimeout=([0-9]{1,9})").search
 # Whether a head asks for NTLM or Kerberos (Negotiate, Nego2), which authenticate the connection and
 # not the request.
@@ -105,40 +90,101 @@ _NAME = re.compile(TOKEN + rb":").match
 _FRAMING = frozenset({b"content-length", b"transfer-encoding"})
 
 
-@dataclass(frozen=True, slots=True)
 class ResponseHead:
-    """A valid response head.
+    """A valid response head. The defaults are those of a plain one.
 
     Attributes:
-        data: The parsed bytes, which start with the corrected head. All offsets refer to them.
+        data: The parsed bytes, which start with the corrected head.
         status: The status code.
-        minor: The minor version of HTTP/1.
-        reason: The reason phrase.
         length: The length according to the fields: bytes, CHUNKED, or UNTIL_CLOSE if there is none.
             See also `body_length`.
+        end: The offset of the body.
+        is_plain: Whether it is a final head that needs no closer look, and no field changed.
         close: Whether the server's connection ends with this response.
         keep_alive_s: The timeout in the Keep-Alive field; infinite without one.
         dated: Whether there is a Date field.
-        options: The options of the Connection field.
+        options: The options of the Connection field. `keep-alive` may be missing with HTTP/1.1.
         upgrade: The Upgrade field in lower case; b"" unless Connection names it.
-        specials: The special fields, in order.
-        line_end: The end of the status line, before its CRLF.
-        end: The offset of the body.
+        protocols: The values of the Upgrade fields as they came.
     """
 
-    data: bytes
-    status: int
-    minor: int
-    reason: bytes
-    length: int
-    close: bool
-    keep_alive_s: float
-    dated: bool
-    options: frozenset[bytes]
-    upgrade: bytes
-    specials: tuple[Field, ...]
-    line_end: int
-    end: int
+    is_plain = True
+    close = False
+    keep_alive_s = math.inf
+    dated = True
+    options: frozenset[bytes] = frozenset()
+    upgrade = b""
+    protocols: tuple[bytes, ...] = ()
+
+    def __init__(self, data: bytes, match: re.Match[bytes]) -> None:
+        self.data = data
+        self.status = int(match[_STATUS])
+        self.length = int(match[_LENGTH] or CHUNKED)
+        self.end = match.end()
+        if match[_PLAIN] is None:
+            self._read_specials(match)
+
+    def _read_specials(self, match: re.Match[bytes]) -> None:
+        """Evaluate the special fields that the expression has left, or found missing."""
+        self.is_plain = False
+        self.dated = match[_DATE] is not None
+        framing = self._read_lines(match.start(_OTHER_LINES)) if match[_OTHER_LINES] else []
+        if match[_LENGTH]:
+            framing.insert(0, (b"content-length", match[_LENGTH]))
+        elif match[_CHUNKS]:
+            framing.insert(0, (b"transfer-encoding", b"chunked"))
+        self.length = _body_length(framing) if framing else UNTIL_CLOSE
+        if len(framing) > 1 or (framing and self.length != CHUNKED and not framing[0][1].isdigit()):
+            self._replace_framing()
+            self.close = len({name for name, _ in framing}) > 1
+
+        if match[_OLD_VERSION] and (self.length == CHUNKED or b"keep-alive" not in self.options):
+            self.close = True
+        if self.options:
+            self.close = self.close or b"close" in self.options
+            if b"upgrade" in self.options:
+                self.upgrade = b",".join(self.protocols).lower()
+
+    def _read_lines(self, start: int) -> list[tuple[bytes, bytes]]:
+        """Evaluate the special fields from `start` on. Return those of the framing."""
+        if self.end > _FIELDS_BYTES_MIN:
+            _check_field_count(self.data[: self.end])
+        framing = []
+        for spelled, value in _find_specials(self.data, start - 1, self.end):
+            name = spelled.lower()
+            if name in _FRAMING:
+                framing.append((name, value.rstrip(b" \t")))
+            elif name == b"keep-alive":
+                if timeout := _KEEP_ALIVE_TIMEOUT(value):
+                    self.keep_alive_s = float(timeout[1])
+            elif name == b"connection":
+                named = connection_options(value)
+                self.options |= {b"close"} if named is None else named - _FRAMING
+            elif name == b"date":
+                self.dated = True
+            else:
+                self.protocols += (value.rstrip(b" \t"),)
+        return framing
+
+    def _replace_framing(self) -> None:
+        """Replace the framing fields with the one field for `length`."""
+        head = _FRAMING_LINE.sub(b"", self.data[: self.end - 2])
+        if self.length == CHUNKED:
+            head += b"Transfer-Encoding: chunked\r\n"
+        elif self.length != UNTIL_CLOSE:
+            head += b"Content-Length: %d\r\n" % self.length
+        self.data = b"%b\r\n%b" % (head, self.data[self.end :])
+        self.end = len(head) + 2
+
+    def mark_changed(self, *, close: bool = False) -> None:
+        """Note that the head isn't forwarded as it first came. `close` ends its connection."""
+        self.is_plain = False
+        self.close = self.close or close
+
+    @property
+    def line_end(self) -> int:
+        """The end of the status line, before its CRLF."""
+        return self.data.index(b"\r")
 
     def body_length(self, to_head: bool) -> int:
         """Return the length of the body that follows (RFC 9112 §6.3); `to_head` for HEAD."""
@@ -166,25 +212,33 @@ def parse_response(data: bytes, scanned: int = 0) -> ResponseHead | None:
     Raises:
         HttpError: The head is invalid, and can't be corrected (502).
     """
-    end = data.find(b"\r\n\r\n", max(0, scanned - 3)) + 4
-    match = _ANY_RESPONSE(data, 0, end) if 4 <= end <= RESPONSE_HEAD_BYTES_MAX else None
-    if match is not None:
-        return _build_head(data, match, is_clean=True)
+    # A head that trickles in is matched only when it is complete.
+    if not scanned or _HEAD_END(data, max(0, scanned - 2)):
+        match = _match_head(data, 0, RESPONSE_HEAD_BYTES_MAX)
+        if match is not None and match[_END]:
+            return ResponseHead(data, match)
+
     if not data.startswith(b"HTTP/"[: len(data)]):
         raise bad_response("the response does not begin with HTTP/", data)
     head_end = _HEAD_END(data, max(0, scanned - 2))
     end = head_end.end() if head_end is not None else len(data)
     if end > RESPONSE_HEAD_BYTES_MAX:
         raise bad_response(f"the response head has more than {RESPONSE_HEAD_BYTES_MAX} bytes")
-    return _reparse(_repair_head(data[:end]), data[end:]) if head_end is not None else None
+    if head_end is None:
+        return None
+
+    data = _repair_head(data[:end]) + data[end:]
+    match = _match_head(data)
+    assert match is not None
+    assert match[_END]
+    head = ResponseHead(data, match)
+    head.mark_changed(close=True)
+    return head
 
 
-def _reparse(head: bytes, rest: bytes, *, is_clean: bool = False) -> ResponseHead:
-    """Parse a head that has been corrected. `rest` is the data that follows it."""
-    match = _ANY_RESPONSE(head)
-    if match is None:
+def _check_field_count(head: bytes) -> None:
+    if head.count(b"\n") > RESPONSE_FIELDS_MAX + 2:
         raise bad_response(f"the response has more than {RESPONSE_FIELDS_MAX} header fields")
-    return _build_head(head + rest, match, is_clean=is_clean)
 
 
 def _repair_head(head: bytes) -> bytes:
@@ -206,66 +260,22 @@ def _repair_head(head: bytes) -> bytes:
     return cleaned.translate(_CONTROL_TO_SPACE).replace(b"\n", b"\r\n")
 
 
-def _build_head(data: bytes, match: re.Match[bytes], *, is_clean: bool) -> ResponseHead:
-    """Evaluate the special fields of a matched head, and build the ResponseHead.
-
-    `is_clean` is False if the head had to be corrected. The connection is then closed after the
-    response.
-    """
-    minor = int(match[1])
-    end = match.end()
-    specials = special_fields(_RESPONSE_SPECIAL_LINE, data[:end])
-    framing = [field for field in specials if field.name in _FRAMING]
-    length = _body_length(framing) if framing else UNTIL_CLOSE
-    if len(framing) > 1 or (framing and length != CHUNKED and not framing[0].value.isdigit()):
-        is_clean = is_clean and len({field.name for field in framing}) == 1
-        return _reparse(
-            _replace_framing(data[:end], framing, length), data[end:], is_clean=is_clean
-        )
-    options: frozenset[bytes] = frozenset()
-    keep_alive_s = math.inf
-    for field in specials:
-        if field.name == b"connection":
-            named = connection_options(field.value)
-            options |= {b"close"} if named is None else named - _FRAMING
-        elif field.name == b"keep-alive" and (timeout := _KEEP_ALIVE_TIMEOUT(field.value)):
-            keep_alive_s = float(timeout[1])
-    upgrade = b",".join(field.value.lower() for field in specials if field.name == b"upgrade")
-    keep_alive = b"close" not in options and (
-        minor or (length != CHUNKED and b"keep-alive" in options)
-    )
-    return ResponseHead(
-        data=data,
-        status=int(match[2]),
-        minor=minor,
-        reason=match[3] or b"",
-        length=length,
-        close=not (is_clean and keep_alive),
-        keep_alive_s=keep_alive_s,
-        dated=any(field.name == b"date" for field in specials),
-        options=options,
-        upgrade=upgrade if b"upgrade" in options else b"",
-        specials=specials,
-        line_end=data.find(b"\r\n"),
-        end=end,
-    )
-
-
-def _body_length(framing: Sequence[Field]) -> int:
+def _body_length(framing: Sequence[tuple[bytes, bytes]]) -> int:
     """Return the length of the body (RFC 9112 §6.3). Raises HttpError if it is ambiguous."""
-    first = framing[0]
-    if len(framing) == 1 and first.name == b"content-length":  # as in most responses
-        length = parse_length(first.value)
-        if length is not None:
+    if len(framing) == 1:  # as in most responses
+        name, value = framing[0]
+        if name == b"content-length" and (length := parse_length(value)) is not None:
             return length
-    codings = b",".join(field.value for field in framing if field.name == b"transfer-encoding")
+        if name == b"transfer-encoding" and value == b"chunked":
+            return CHUNKED
+    codings = b",".join(value for name, value in framing if name == b"transfer-encoding")
     if codings:
         named = connection_options(codings)
         if named is None or named - {b"chunked", b"identity"}:
             raise bad_response("the response has a transfer coding other than chunked", codings)
         if b"chunked" in named:
             return CHUNKED
-    values = [field.value for field in framing if field.name == b"content-length"]
+    values = [value for name, value in framing if name == b"content-length"]
     if not values:
         return UNTIL_CLOSE
     lengths = {parse_length(part.strip()) for value in values for part in value.split(b",")}
@@ -273,19 +283,3 @@ def _body_length(framing: Sequence[Field]) -> int:
     if length is None or lengths:
         raise bad_response("the response's Content-Length is not one number", b", ".join(values))
     return length
-
-
-def _replace_framing(head: bytes, framing: Sequence[Field], length: int) -> bytes:
-    """Replace the `framing` fields of a head with the one field for `length`."""
-    pieces = []
-    start = 0
-    for field in framing:
-        pieces.append(head[start : field.start])
-        start = field.end
-    pieces.append(head[start:-2])
-    if length == CHUNKED:
-        pieces.append(b"Transfer-Encoding: chunked\r\n")
-    elif length != UNTIL_CLOSE:
-        pieces.append(b"Content-Length: %d\r\n" % length)
-    pieces.append(b"\r\n")
-    return b"".join(pieces)

@@ -6,7 +6,6 @@ import asyncio
 import math
 from abc import abstractmethod
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Protocol
 
 from gslb.balancer.proxy.phases import STREAMING, WAITING
@@ -109,7 +108,7 @@ class ClientSide(HttpConnection):
         runtime = self.runtime
         self.peer = runtime.peer(self.address, self._scheme)
         if self._scheme == b"https" and transport.get_extra_info("peercert"):
-            self.peer = replace(self.peer, certificate=self.socket.certificate())
+            self.peer = self.peer._replace(certificate=self.socket.certificate())
 
         # A trusted proxy may have terminated TLS, so accept absolute targets with any scheme.
         if self.peer.trusted:

@@ -3,7 +3,7 @@
 `Connection.data_received` is one half of the hot path, and `Upstream.data_received` is the other.
 Measurements show that it is fast because of these choices:
 
-- One regular expression validates a whole head, instead of one callback for each field.
+- A regular expression validates all ordinary fields of a head, instead of one callback for each.
 - Heads are forwarded as they came, with a suffix that is built once for each connection.
 - Methods are bound in advance, and classes have slots.
 - Deadlines are numbers that one sweep checks, instead of one timer for each request.
@@ -25,7 +25,7 @@ from gslb.balancer.retry_policy import SAFE_METHODS
 from gslb.common.tasks import Recovering
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
-from gslb.http.forwarding import is_plain, plain_suffix
+from gslb.http.forwarding import forwarding_lines, request_lines
 from gslb.http.listeners.client_socket import ClientSocket, DiscardingTransport
 from gslb.http.listeners.http_server import (
     BUSY,
@@ -38,14 +38,8 @@ from gslb.http.listeners.http_server import (
 )
 from gslb.http.own_responses import ERRORS
 from gslb.http.probe_token import has_token
-from gslb.http.request_head import (
-    CHUNKED,
-    PLAIN_HEAD_BYTES_MAX,
-    PLAIN_REQUEST,
-    PlainHead,
-    RequestHead,
-    is_connection_login,
-)
+from gslb.http.region_hop import FIELD as HOP_FIELD
+from gslb.http.request_head import CHUNKED, RequestHead
 from gslb.http.scheduler import LARGE_READ_BYTES, OVERLOADED_S
 from gslb.http.socket_reader import LONG_READ_BYTES, SLOW_SINK, unacknowledged_bytes
 from gslb.model import BuiltinLimit
@@ -99,10 +93,10 @@ class Connection(ClientSide):
         self._read_at = 0.0  # when data was last read
         self._swept_deadline = 0.0  # see `may_rest`
 
-        # `_suffix` holds the forwarding fields that are appended to plain heads. It is valid as
-        # long as the Host field equals `_host`.
+        # `_suffix` holds the forwarding fields of a request that names no other client, up to the
+        # number in its id. It is valid as long as the request's host equals `_host`.
         self._host: bytes | None = None
-        self._host_name = ""  # the same in lower case
+        self._host_name = ""  # the same as text, or the default if it is empty
         self._suffix = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -113,7 +107,7 @@ class Connection(ClientSide):
     def _new_handler(self) -> RequestHandler:
         return RequestHandler(self._shared, self)
 
-    # Plain requests
+    # The path of every request
 
     def data_received(self, data: bytes) -> None:
         runtime = self.runtime
@@ -129,75 +123,95 @@ class Connection(ClientSide):
             elif runtime.is_congested:
                 self._defer(data)
             else:
-                self._read_head(data)
+                self._parse(data)
         except Exception:
             with self.contained():
                 raise
 
-    def plain_received(self, data: bytes, head: PlainHead, end: int) -> None:
+    def parsed_received(self, data: bytes, head: RequestHead) -> None:
         runtime = self.runtime
-        if self.phase or runtime.is_congested:
+        if self.phase or runtime.is_congested or runtime.parser.extra_special:
             self.data_received(data)
         else:
             runtime.received += len(data)
             if self in runtime.sweep_schedule.resting:
                 runtime.sweep_schedule.wake(self)
             try:
-                self._accept_plain(data, head, end)
+                self._accept(data, head)
+            except HttpError as error:
+                self._refuse(error, data)
             except Exception:
                 with self.contained():
                     raise
 
-    def _read_head(self, data: bytes) -> None:
-        match = PLAIN_REQUEST(data, 0, PLAIN_HEAD_BYTES_MAX)
-        if match is None:
-            self._parse(data)
-        else:
-            self._accept_plain(data, match.groups(), match.end())
+    def _accept(self, data: bytes, head: RequestHead) -> None:
+        """Start the body of a valid head, build the message to forward, and dispatch it."""
+        request = self.request
+        handler = self.handler
+        self.runtime.number = number = self.runtime.number + 1
+        if head.host != self._host:
+            self._set_host(head.host)
+        request.begin(number, head.method, self._host_name, body_left=head.length)
 
-    def _accept_plain(self, data: bytes, head: PlainHead, end: int) -> None:
-        """Dispatch a request whose head, `data[:end]`, is forwarded as it came."""
-        runtime = self.runtime
-        if runtime.extra_special:
-            self._parse(data)
+        end = head.end
+        body = self._take_body(data[end:]) if head.length or end < len(data) else b""
+        handler.head_received(head.target, data[:end])
+        self.phase = BUSY
+        if head.is_login:
+            request.login_began()
+
+        # Replace the empty line that ends the head with the forwarding fields.
+        if head.is_plain:
+            request.edited(b"%b%b%x\r\n\r\n%b" % (data[: end - 2], self._suffix, number, body))
+        elif not self._edit_head(head, body):
             return
 
-        handler = self.handler
-        number = runtime.number + 1
-        runtime.number = number
-        method, target, host, length = head
-        if host != self._host:
-            self._set_host(host)
-
-        # Replace the empty line that ends the head with the forwarding fields. The last of them is
-        # the request id, which the request's number completes.
-        message = b"%b%b%x\r\n\r\n" % (data[: end - 2], self._suffix, number)
-        body_left = 0
-        if length or end < len(data):
-            body = self._take_body(data, end, int(length or 0))
-            message += body
-            body_left = int(length or 0) - len(body)
-        self.request.begin(number, method, self._host_name, message, body_left)
-
-        self.phase = BUSY
-        handler.head_received(target, data[:end])
-        if body_left:
-            handler.dispatch_unfinished()
-        else:
-            handler.dispatch()
+        if request.body_left:
+            handler.dispatch_unfinished(continues=head.continues)
+            return
+        # If a chunked body is already complete, its length is known and it needs no chunks.
+        if head.length == CHUNKED:
+            remove_chunking(request)
+        handler.dispatch()
 
     def _set_host(self, host: bytes) -> None:
-        """Build the suffix for a Host that differs from that of the last request."""
-        self._host = host
-        self._host_name = host.decode("ascii").lower()
-        self._suffix = plain_suffix(self.peer, host.lower(), self.runtime.id_prefix)
+        """Build the suffix for a host that differs from that of the last request."""
+        # A reload may change the default, so that isn't kept.
+        self._host = host or None
+        host = host or self.runtime.default_host
+        self._host_name = host.decode("ascii")
+        self._suffix = forwarding_lines(self.peer, host) + self.runtime.id_prefix
 
-    def _take_body(self, data: bytes, end: int, length: int) -> bytes:
-        """Return the part of the body that has arrived with a plain head."""
-        # Anything after the body is a pipelined request, which waits for this response.
-        if end + length < len(data):
-            self._buffer_rest(data[end + length :])
-        return data[end : end + length]
+    def _take_body(self, data: bytes) -> bytes:
+        """Return the part of the body that has arrived with the head, as it is forwarded."""
+        self._chunks = ChunkedBody("client") if self.request.body_left == CHUNKED else None
+        if self._chunks is not None and len(data) > LONG_READ_BYTES:
+            self.socket.end_turn()
+        pieces, rest = self._split_body(data)
+        if rest:
+            self._keep_rest(rest)
+        return b"".join(pieces)
+
+    def _edit_head(self, head: RequestHead, body: bytes) -> bool:
+        """Build the message for a head that isn't plain. Return False if the request is refused."""
+        handler = self.handler
+        exchange = handler.exchange
+        host = self._host_name.encode()
+        self.writer.request_parsed(head)
+        exchange.specials_found(head)
+
+        names_client = self.peer.trusted or HOP_FIELD in head.specials
+        if names_client:
+            ending = handler.identify_client(head, host)
+        else:
+            ending = b"%b%x\r\n\r\n" % (self._suffix, self.request.number)
+        lines = request_lines(head, exchange.hop or self.peer, host, exchange.upgrade)
+        self.request.edited(b"".join((lines, ending, body)))
+
+        if names_client and (reason := self._refusal_of_forwarded()):
+            handler.shed(reason)
+            return False
+        return True
 
     # While the worker is congested
 
@@ -233,7 +247,7 @@ class Connection(ClientSide):
                 runtime.limit_log.reached(BuiltinLimit.WORKER_CPU)
                 self._shed("overloaded", data)
             else:
-                self._read_head(data)
+                self._parse(data)
         if isinstance(self.transport, DiscardingTransport):
             self.transport.close()  # so that `connection_lost` decides as for any request
 
@@ -259,7 +273,7 @@ class Connection(ClientSide):
         status, detail = ERRORS[reason]
         self.refuse(HttpError(detail, blame="us", status=status, reason=reason), data)
 
-    # Requests that are not plain
+    # Bodies, pipelined requests, and errors
 
     def _receive_slow_path(self, data: bytes) -> None:
         """Handle data outside the phase IDLE. A body waits until its server is connected."""
@@ -276,54 +290,13 @@ class Connection(ClientSide):
             super()._receive_slow_path(data)
 
     def _begin(self) -> None:
-        """Give the next request its number, before its head is parsed."""
+        """Give the next request its number, although its head can't be parsed."""
         runtime = self.runtime
         runtime.number += 1
         self.request.begin(runtime.number)
 
     def _refuse(self, error: HttpError, data: bytes) -> None:
         self.handler.refuse(error, data)
-
-    def _accept(self, data: bytes, head: RequestHead) -> None:
-        """Start the body of a valid head, build the head to forward, and dispatch it."""
-        runtime = self.runtime
-        request = self.request
-        host = head.host or runtime.default_host
-        request.begin(request.number, head.method, host.decode("ascii"), body_left=head.length)
-        self.writer.request_parsed(head)
-        if request.private is None and is_connection_login(data, 0, head.end):
-            request.login_began()
-
-        # Take the part of the body that has arrived with the head.
-        self._chunks = ChunkedBody("client") if head.length == CHUNKED else None
-        pieces, rest = self._split_body(data[head.end :])
-
-        # Build the message to forward. A plain head only needs the suffix, while any other head is
-        # rewritten.
-        self.handler.head_received(head.target, data[: head.end])
-        if is_plain(data, head):
-            self._set_host(host)
-            message = b"%b%b%x\r\n\r\n" % (data[: head.end - 2], self._suffix, request.number)
-        else:
-            self._host = None
-            message = self.handler.special_head(data, head, host)
-        request.edited(b"".join((message, *pieces)) if pieces else message)
-
-        if rest:
-            self._keep_rest(rest)
-
-        self.phase = BUSY
-
-        # If a chunked body is already complete, its length is known and it needs no chunks.
-        if head.length == CHUNKED and not request.body_left:
-            remove_chunking(request)
-
-        if (self._is_forwarder or self.peer.trusted) and (reason := self._refusal_of_forwarded()):
-            self.handler.shed(reason)
-        elif request.body_left:
-            self.handler.dispatch_unfinished(continues=head.continues)
-        else:
-            self.handler.dispatch()
 
     def _refusal_of_forwarded(self) -> str | None:
         """Return the error for a request from a proxy or another node, if it is to get one."""

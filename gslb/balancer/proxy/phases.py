@@ -53,7 +53,7 @@ class UpstreamPhase(Enum):
     """How far a connection to a server has got with a response."""
 
     FREE = auto()
-    REQUEST_SENT = auto()  # no byte of the response has arrived; only then can it be plain
+    REQUEST_SENT = auto()  # no byte of the response has arrived
     READING_HEAD = auto()  # a part of the head has, or an interim response
     INTERCEPTED = auto()  # the final head has, and is neither forwarded nor discarded yet
     READING_BODY = auto()
@@ -78,7 +78,7 @@ REQUEST_TRANSITIONS: Mapping[RequestPhase, tuple[RequestPhase, ...]] = {
 UPSTREAM_TRANSITIONS: Mapping[UpstreamPhase, tuple[UpstreamPhase, ...]] = {
     FREE: (REQUEST_SENT, DISCONNECTED),
     REQUEST_SENT: (READING_HEAD, INTERCEPTED, READING_BODY, FREE, DISCONNECTED),
-    READING_HEAD: (INTERCEPTED, READING_BODY, DISCONNECTED),
+    READING_HEAD: (INTERCEPTED, READING_BODY, FREE, DISCONNECTED),
     INTERCEPTED: (READING_BODY, DISCONNECTED),
     READING_BODY: (FREE, DISCONNECTED),
     DISCONNECTED: (),

@@ -44,14 +44,15 @@ class Backlog(BufferedBody, Protocol):
 class ResponseWriter:
     """Writes the responses of one client connection.
 
-    A complete plain response is written by `whole`. For any other final response of a server,
-    `frame` builds the head and chooses a framing that the client understands, `body` forwards each
-    part of the body, and `end_body` completes it. Methods such as `error` and `redirect` build
+    `frame` adapts the head of a server, and chooses a framing that the client understands. If the
+    whole body has come with the head, `whole` writes both. Otherwise `begin` takes the head, and
+    `body` forwards each part of the body. Methods such as `error` and `redirect` build
     gslb's own responses, which `respond` writes.
     """
 
     __slots__ = (
         "_encoder",
+        "_head",
         "_write",
         "_write_soon",
         "_write_to_stream",
@@ -71,6 +72,7 @@ class ResponseWriter:
         self.closing = runtime.draining or not runtime.is_ready
         self.sent_bytes = 0  # the size of the last response, for the access log
         self._encoder: ChunkedEncoder | None = None  # if the current body gets new chunks
+        self._head = b""  # see `begin`
         self.backlog: Backlog | None = None
 
     def use_transport(self, transport: asyncio.Transport) -> None:
@@ -92,7 +94,7 @@ class ResponseWriter:
     # Responses of servers
 
     def whole(self, head: bytes, body: bytes) -> None:
-        """Write a plain head, and the whole body that its Content-Length announces."""
+        """Write a head, and the whole body that its Content-Length announces."""
         size = len(head) + len(body)
         self.sent_bytes = size
         self.runtime.sent += size
@@ -101,19 +103,28 @@ class ResponseWriter:
         else:
             self._write_to_stream(head, body)
 
-    def interim(self, data: bytes, head: ResponseHead) -> None:
+    def begin(self, head: bytes) -> None:
+        """Keep a head for the next call of `body`, which saves a system call and often a packet."""
+        self._head = head
+        self.sent_bytes = 0
+
+    def flush(self) -> None:
+        """Write the head that `begin` has kept, because no part of the body can go with it."""
+        if self._head:
+            self.write_body(())
+
+    def interim(self, head: ResponseHead) -> None:
         """Forward a 1xx response; never to an HTTP/1.0 client (RFC 9110 §15.2)."""
         if self.minor:
-            self._write(response_head(data, head, None, False, b""))
+            self._write(response_head(head, None, False, b""))
 
     def frame(
-        self, data: bytes, head: ResponseHead, length: int, coder: Coder | None, *, to_head: bool
+        self, head: ResponseHead, length: int, coder: Coder | None, *, to_head: bool
     ) -> bytes:
         """Choose the framing of a final response, and return the head for this client.
 
         Args:
-            data: Starts with the head from the server.
-            head: The same head, parsed.
+            head: The head from the server.
             length: The length of the body that follows, CHUNKED or UNTIL_CLOSE.
             coder: Compresses the body.
             to_head: The request was a HEAD.
@@ -127,28 +138,35 @@ class ResponseWriter:
         elif length < 0 and not self.minor:
             framed = UNTIL_CLOSE
             self.closing = True
-        return response_head(data, head, framed, self.closing, self.runtime.date)
+        return response_head(head, framed, self.closing, self.runtime.date)
 
     @property
     def frames_body(self) -> bool:
         """Whether the current body is wanted without the server's chunk framing."""
         return self._encoder is not None or not self.minor
 
-    def body(self, pieces: Sequence[bytes | memoryview]) -> None:
+    def body(self, pieces: Sequence[bytes | memoryview], *, is_last: bool) -> None:
         """Forward a part of the body without copying it."""
         if self._encoder is not None:
-            pieces = self._encoder.encode(pieces)
+            pieces = self._encoder.encode(pieces) if pieces else ()
+            if is_last:
+                pieces = (*pieces, self._encoder.finish())
+                self._encoder = None
         if self.backlog is None:
             self.write_body(pieces)
-        else:
+        elif pieces:
             self.backlog.add(pieces)
 
     def set_backlog(self, backlog: Backlog | None) -> None:
         """Give the rest of the current body to `backlog`, which calls `write_body` when it can."""
         self.backlog = backlog
+        self.flush()
 
     def write_body(self, pieces: Sequence[bytes | memoryview]) -> None:
         """Write a part of the body that is already framed."""
+        if self._head:
+            pieces = (self._head, *pieces)
+            self._head = b""
         size = sum(map(len, pieces))
         self.runtime.sent += size
         self.sent_bytes += size
@@ -157,13 +175,6 @@ class ResponseWriter:
     @property
     def compresses(self) -> bool:
         return self._encoder is not None and self._encoder.compresses
-
-    def end_body(self) -> None:
-        """Write the last chunk, if the body gets new chunks."""
-        if self._encoder is not None:
-            last_chunk = self._encoder.finish()
-            self._encoder = None
-            self.body((last_chunk,))
 
     # Gslb's own responses
 

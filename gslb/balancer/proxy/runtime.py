@@ -6,7 +6,7 @@ compute them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 
 from gslb.balancer.failed_requests import FailureTable
 from gslb.balancer.routing.request_limits import RequestLimits
@@ -14,12 +14,12 @@ from gslb.common.metrics import CODES
 from gslb.common.request_logs.request_log import renewed
 from gslb.common.telemetry import Counters
 from gslb.http.access_lines import AccessLines
-from gslb.http.client_address import NOBODY, client_end, is_trusted, parse_address, parse_networks
+from gslb.http.client_address import NOBODY, address_text, client_end, parse_address, parse_networks
 from gslb.http.forwarding import Peer
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.http_server import HttpConnection, HttpServer
 from gslb.http.request import host_name
-from gslb.http.request_head import Field, extra_special_for
+from gslb.http.request_head import Specials, request_parser
 from gslb.http.scheduler import TurnWatch, get_scheduler
 from gslb.http.sweeper import SweepSchedule
 from gslb.model import Address, Balancer, BuiltinLimit, Plan, Timeouts
@@ -76,14 +76,13 @@ class Runtime(HttpServer):
         self.head_s = timeouts.head_s
         self.keepalive_s = timeouts.keepalive_s
         self.idle_s = timeouts.idle_s
-        self.head_bytes_max = balancer.buffers.head_bytes
         region = plan.regions.get(balancer.region)
         self.default_host = region.authority.encode() if region is not None else b"localhost"
         self.upgrades = frozenset(token.encode() for token in balancer.upgrades)
         self._trusted_networks = parse_networks(balancer.trusted_proxies)
         route_hosts = (host_name(host) for route in balancer.routes for host in route.hosts)
         self._configured_hosts = {*plan.services, *plan.aliases, *route_hosts}
-        self.extra_special = extra_special_for(balancer.real_ip_header)
+        self.parser = request_parser(balancer.buffers.head_bytes, balancer.real_ip_header)
         self.limit_log.configure(counters, at_edge=not balancer.region)
         index = counters.index
         self._index = index
@@ -107,7 +106,7 @@ class Runtime(HttpServer):
     def client_end(
         self,
         peer: Peer,
-        specials: Sequence[Field],
+        specials: Specials,
         unknown: Address | None = None,
         header: str = "",
     ) -> tuple[bytes, bytes]:
@@ -123,7 +122,7 @@ class Runtime(HttpServer):
             header or self.balancer.real_ip_header,
             unknown,
         )
-        return str(client).encode(), scheme
+        return address_text(client), scheme
 
     def accepts_forwarded_host(self, name: str) -> bool:
         """Return whether a trusted proxy may report this name as the client's Host.
@@ -147,8 +146,8 @@ class Runtime(HttpServer):
     def peer(self, address: Address, scheme: bytes) -> Peer:
         """Describe the peer of a new connection, including whether it is a trusted proxy."""
         return Peer(
-            str(address).encode(),
-            is_trusted(address, self._trusted_networks),
+            address_text(address),
+            address in self._trusted_networks,
             scheme,
             real_ip_header=self.balancer.real_ip_header,
         )

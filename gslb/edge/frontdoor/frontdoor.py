@@ -2,7 +2,7 @@
 
 Most requests are plain: one regular expression, `modes.PLAIN_NAVIGATION`, validates and splits
 them, and the response is prepared in advance.
-`request_head.parse_request` parses all other requests. If one must be forwarded instead
+The `RequestParser` parses all other requests. If one must be forwarded instead
 (`modes.py`), the proxy takes over its connection (`forwarding.py`). So a connection that only gets
 redirects pays nothing for the proxy.
 
@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from http import HTTPStatus
 
 from gslb.balancer.limits.buffers import MEMORY_DEFAULT_BYTES
@@ -34,7 +34,7 @@ from gslb.edge.frontdoor.redirects import (
 )
 from gslb.errors import HttpError
 from gslb.http.access_lines import AccessLines
-from gslb.http.client_address import is_trusted, parse_networks
+from gslb.http.client_address import parse_networks
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.http_server import HttpConnection
 from gslb.http.listeners.redirect_server import RedirectConnection, RedirectServer
@@ -43,9 +43,9 @@ from gslb.http.request import Request
 from gslb.http.request_head import (
     HEAD_BYTES_MAX,
     TARGET_BYTES_MAX,
-    Field,
     RequestHead,
-    extra_special_for,
+    Specials,
+    request_parser,
 )
 from gslb.model import Address, World
 from gslb.steering.geo.locate import Locator
@@ -105,13 +105,12 @@ class FrontDoor(RedirectServer):
         balancer = world.plan.forwarding.balancer
         self.head_s = balancer.timeouts.head_s
         self.keepalive_s = balancer.timeouts.keepalive_s
-        self.head_bytes_max = balancer.buffers.head_bytes
         edits = own_response_edits(balancer.response_fields)
         self.edit_response = edits.apply_to_message if edits is not None else None
         settings = world.plan.forwarding.balancer
         self.trusted = parse_networks(settings.trusted_proxies)
         self.real_ip_header = settings.real_ip_header
-        self.extra_special = extra_special_for(self.real_ip_header)
+        self.parser = request_parser(balancer.buffers.head_bytes, self.real_ip_header)
         self.cell_302 = counters.index("gslb_frontdoor_requests_total", code=302)
         self.cell_307 = counters.index("gslb_frontdoor_requests_total", code=307)
         self._active_cell = counters.index("gslb_frontdoor_active_connections")
@@ -184,7 +183,7 @@ class FrontDoorConnection(RedirectConnection):
             service_host is None
             or self._scheme not in service_host.plain_schemes
             or runtime.needs_variables
-            or runtime.extra_special
+            or runtime.parser.extra_special
             or len(target) > TARGET_BYTES_MAX
         ):
             return False
@@ -243,7 +242,7 @@ class FrontDoorConnection(RedirectConnection):
         return self._redirect(redirect, head.method, head.target, service_host), redirect.region
 
     def _answer_error(
-        self, error: HttpError, client: Address, received: Request, specials: Sequence[Field]
+        self, error: HttpError, client: Address, received: Request, specials: Specials
     ) -> None:
         if received.host:
             self._vote(received.host, client, error.status)
@@ -276,6 +275,6 @@ class FrontDoorConnection(RedirectConnection):
             service_host.service, client, runtime.clock(), service_host.claims
         )
         # A trusted proxy in front of us may have terminated TLS.
-        may_end_tls = runtime.trusted and is_trusted(self.address, runtime.trusted)
+        may_end_tls = self.address in runtime.trusted
         schemes = (b"http", b"https") if may_end_tls else (self._scheme,)
         return checked(redirect, service_host, schemes)

@@ -21,38 +21,28 @@ SAFE = frozenset({b"GET", b"HEAD"})
 
 # The fields of a request that a redirect may break. Git sends the credentials in its URL only after
 # a challenge, and never to another host, so its first request must stay although it has none.
-_FRAGILE = rb"authorization:|x-api-key:|upgrade:|user-agent:[ \t]*+git/"
+_FRAGILE = b"authorization:", b"x-api-key:", b"upgrade:", rb"user-agent:[ \t]*+git/"
 # `%b` stands for the values of Sec-Fetch-Mode that don't count.
 _OTHER_MODE = rb"sec-fetch-mode:(?![ \t]*+(?:%b)[ \t]*+\r)"
-_NO_PAGE = rb"ccept:(?![ \t]*+(?:text/html|\*/\*[ \t]*+\r))"  # `*/*` is what curl sends
+_NO_PAGE = rb"accept:(?![ \t]*+(?:text/html|\*/\*[ \t]*+\r))"  # `*/*` is what curl sends
 # A page that is already at the service's name has its cookies there.
-_SAME_ORIGIN = rb"ec-fetch-site:[ \t]*+same-origin"
-_STAYS = b"|".join((_FRAGILE, _OTHER_MODE % b"navigate", b"a" + _NO_PAGE, b"s" + _SAME_ORIGIN))
-_keeps_get = re.compile(rb"\n(?i:origin:|%b)" % _STAYS).search
-_keeps_post = re.compile(rb"\n(?i:%b)" % _STAYS).search  # every form has an Origin
+_SAME_ORIGIN = rb"sec-fetch-site:[ \t]*+same-origin"
+_STAYS = *_FRAGILE, _OTHER_MODE % b"navigate", _NO_PAGE, _SAME_ORIGIN
+_keeps_get = re.compile(rb"\n(?i:origin:|%b)" % b"|".join(_STAYS)).search
+_keeps_post = re.compile(rb"\n(?i:%b)" % b"|".join(_STAYS)).search  # every form has an Origin
 _has_fetch_mode = re.compile(rb"\n(?i:sec-fetch-mode:)").search
 # Cookies don't survive a redirect either. TE is the mark of a gRPC client.
 _breaks_on_redirect = re.compile(
-    rb"\n(?i:cookie:|te:|origin:|%b|%b)" % (_FRAGILE, _OTHER_MODE % b"navigate|no-cors")
+    rb"\n(?i:cookie:|te:|origin:|%b|%b)" % (b"|".join(_FRAGILE), _OTHER_MODE % b"navigate|no-cors")
 ).search
 
 # The hot path: a plain request without a body that `auto` redirects. The groups are the target and
-# the host. The field names that matter have their own alternatives, by their first letter, so that
-# other fields need no lookahead.
-_FIELD_WITH_OTHER_INITIAL, _ = ordinary_field(REQUEST_SPECIAL, b"acefhkopstux")
-_, _FIELD_WITH_SPECIAL_INITIAL = ordinary_field(REQUEST_SPECIAL + b"|x-api-key", b"cefhkptx")
-_REST_OF_FIELD = rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]*+:[^\x00-\x08\x0a-\x1f\x7f]*+\r\n"
+# the host.
 PLAIN_NAVIGATION = re.compile(
     plain_request(
         rb"GET|HEAD",
         UNSIGNED_QUERY + rb"(?<![?&]%b)" % PROXY_MARK,
-        rb"[Aa](?!(?i:uthorization:|%b))" % _NO_PAGE + _REST_OF_FIELD,
-        rb"[Ss](?!(?i:cript_name:|ec-fetch-mode:(?! navigate\r)|%b))" % _SAME_ORIGIN
-        + _REST_OF_FIELD,
-        rb"[Uu](?!(?i:pgrade:|ser-agent:[ \t]*+git/))" + _REST_OF_FIELD,
-        _FIELD_WITH_OTHER_INITIAL,
-        rb"[Oo](?!(?i:rigin:))" + _REST_OF_FIELD,
-        _FIELD_WITH_SPECIAL_INITIAL,
+        ordinary_field(*_STAYS, b"origin:", *REQUEST_SPECIAL),
     )
 ).fullmatch
 

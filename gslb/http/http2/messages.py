@@ -18,7 +18,9 @@ Fields = Sequence[tuple[bytes, bytes]]
 
 CHUNKED_LINE = b"transfer-encoding: chunked\r\n"
 _LINE = re.compile(rb"\n([^:\r\n]++):[ \t]*+([^\r\n]*+)\r").findall
-_PLAIN_FIELDS = re.compile(rb"\n(?![Cc]onnection:)([^:\n]++):[ \t]*+([^\r]*[^ \t\r]|)").findall
+_PLAIN_FIELDS = re.compile(
+    rb"\n(?![Cc]onnection:|Upgrade:)([^:\n]++):[ \t]*+([^\r]*[^ \t\r]|)"
+).findall
 # HTTP/2 doesn't allow these fields (RFC 9113 §8.2.2).
 _CONNECTION_SPECIFIC = frozenset(
     {b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"}

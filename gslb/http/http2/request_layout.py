@@ -15,7 +15,7 @@ from gslb.http.request_head import (
     FIELDS_MAX,
     PLAIN_HEAD_BYTES_MAX,
     PLAIN_START,
-    PlainHead,
+    RequestHead,
     is_ordinary_name,
     parse_length,
 )
@@ -75,7 +75,7 @@ class _Layout:
 _cached_layout = lru_cache(LAYOUTS_MAX)(_Layout)
 
 
-def write_request(headers: Fields) -> tuple[bytes, bytes, PlainHead | None]:
+def write_request(headers: Fields) -> tuple[bytes, bytes, RequestHead | None]:
     """Translate a request. The caller must refuse it if it `is_connection_login`.
 
     Returns:
@@ -98,4 +98,4 @@ def write_request(headers: Fields) -> tuple[bytes, bytes, PlainHead | None]:
     start = PLAIN_START(head) if layout.is_plain and size <= PLAIN_HEAD_BYTES_MAX else None
     if start is None or (layout.length_index != _MISSING and parse_length(length) is None):
         return head, host, None
-    return head, host, (method, target, host, length)
+    return head, host, RequestHead(method, target, host, length, size)

@@ -16,10 +16,9 @@ from typing import Literal, Protocol
 from gslb.common.fair_share import Evictable, eviction_order, exceeds_share
 from gslb.http.client_address import (
     NOBODY,
-    Network,
+    Networks,
     client_key,
     client_of,
-    is_trusted,
     parse_address,
 )
 from gslb.model import Address
@@ -95,7 +94,7 @@ class ClientConnections:
     ) -> None:
         self.capacity = capacity
         self.client_max = 0
-        self.trusted: Sequence[Network] = ()
+        self.trusted: Networks = ()
         self.probe_tokens: Sequence[bytes] = ()
         self._on_limit = on_limit
 
@@ -247,7 +246,7 @@ class ClientConnections:
 
     def client_of(self, address: Address) -> bytes:
         """Return the client with this address, or PROXY if it may stand for any client."""
-        if address in THIS_HOST or (self.trusted and is_trusted(address, self.trusted)):
+        if address in THIS_HOST or address in self.trusted:
             return PROXY
         return PROXY if self._forwarders and address in self._forwarders else client_of(address)
 

@@ -37,7 +37,6 @@ class RequestStream(StreamTransport):
         "_is_tunnel",
         "_pending_head",
         "_plain",
-        "_plain_end",
         "_to_head",
         "is_grpc",
     )
@@ -68,7 +67,6 @@ class RequestStream(StreamTransport):
             headers = self._expect_body(headers, fields)
 
         self._head, host, self._plain = write_request(headers)
-        self._plain_end = len(self._head)
         if not self._head:
             self._lose(PROTOCOL_ERROR)
         elif b"authorization" in fields and is_connection_login(self._head):
@@ -150,7 +148,7 @@ class RequestStream(StreamTransport):
             self._protocol.data_received(data)
         else:
             self._plain = None
-            self._protocol.plain_received(data, plain, self._plain_end)
+            self._protocol.parsed_received(data, plain)
 
     def _deliver_tunnel(self) -> None:
         """Buffer data until the protocol switch, as it would look like another request."""

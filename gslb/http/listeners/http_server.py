@@ -1,8 +1,8 @@
 """The HTTP/1.1 server of a worker: reads the requests of a connection one at a time.
 
 Subclasses answer them: the region's proxy from a server (`balancer/proxy/connection.py`), and
-others with a redirect (`redirect_server.py`). Each has its own hot path in `data_received`. This
-module handles the rest: incomplete heads, pipelined requests, deadlines and closing.
+others with a redirect (`redirect_server.py`). This module handles what they share: incomplete
+heads, pipelined requests, deadlines and closing.
 
 No request needs a timer: a periodic call of `tick` sets the date and the deadlines.
 """
@@ -29,12 +29,10 @@ from gslb.http.listeners.client_socket import LINGER_S, LINGER_TOTAL_S, ClientSo
 from gslb.http.own_responses import ERRORS
 from gslb.http.request_head import (
     EMPTY_LINES,
-    HEAD_BYTES_MAX,
     TOO_LARGE,
-    PlainHead,
     RequestHead,
     bad_request,
-    parse_request,
+    request_parser,
 )
 from gslb.http.socket_reader import LONG_READ_BYTES
 from gslb.http.sweeper import Sweeper
@@ -109,10 +107,7 @@ class HttpServer:
         self.head_s = HEAD_S
         self.keepalive_s = KEEPALIVE_S
         self.idle_s = KEEPALIVE_S
-        self.head_bytes_max = HEAD_BYTES_MAX
-        # See `parse_request`. The patterns for plain requests would overlook this field, so every
-        # request is parsed while there is one.
-        self.extra_special = b""
+        self.parser = request_parser()
 
     @property
     def active(self) -> int:
@@ -227,7 +222,7 @@ class HttpConnection(asyncio.Protocol, ABC):
     # What subclasses do
 
     def _begin(self) -> None:
-        """Called when a head has begun, or has grown."""
+        """Called when a head is incomplete or invalid, so that `_accept` doesn't get it."""
 
     @abstractmethod
     def _accept(self, data: bytes, head: RequestHead) -> None:
@@ -249,8 +244,8 @@ class HttpConnection(asyncio.Protocol, ABC):
             with self.contained():
                 raise
 
-    def plain_received(self, data: bytes, head: PlainHead, end: int) -> None:
-        """Like `data_received`, if HTTP/2 has already found `data[:end]` to be a plain head."""
+    def parsed_received(self, data: bytes, head: RequestHead) -> None:
+        """Like `data_received`, if HTTP/2 has already parsed the head at the start of `data`."""
         self.data_received(data)
 
     def _receive_slow_path(self, data: bytes) -> None:
@@ -274,26 +269,33 @@ class HttpConnection(asyncio.Protocol, ABC):
 
     def _parse(self, data: bytes, scanned: int = 0) -> None:
         """Handle the head at the start of `data`, or buffer it while it is incomplete."""
+        try:
+            head = self.runtime.parser.parse(data, scanned, self._target_scheme)
+        except HttpError as error:
+            self._handle_unparsed(data, scanned, error)
+            return
+        if head is None:
+            self._handle_unparsed(data, scanned, None)
+            return
+        try:
+            self._accept(data, head)
+        except HttpError as error:
+            self._refuse(error, data)
+
+    def _handle_unparsed(self, data: bytes, scanned: int, error: HttpError | None) -> None:
+        """Handle data that doesn't begin with a complete, valid head."""
         runtime = self.runtime
         if len(data) > LONG_READ_BYTES:
             self.socket.end_turn()
 
         # Ignore empty lines before a request. They don't extend the deadline.
         if empty := EMPTY_LINES(data):
-            data = data[empty.end() :]
-            scanned = 0
-            if not data:
-                return
+            if empty.end() < len(data):
+                self._parse(data[empty.end() :])
+            return
 
         self._begin()
-        try:
-            head = parse_request(
-                data, runtime.head_bytes_max, scanned, self._target_scheme, runtime.extra_special
-            )
-            if head is not None:
-                self._accept(data, head)
-                return
-        except HttpError as error:
+        if error is not None:
             # The connection preface of HTTP/2 looks like an invalid HTTP/1 request.
             if self.h2c is not None and data.startswith(b"PRI * HTTP/2.0\r\n"):
                 self._switch(self.h2c(), data)

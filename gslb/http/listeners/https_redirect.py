@@ -174,7 +174,7 @@ class _Connection(RedirectConnection):
 
 def _https_hop(head: RequestHead) -> bytes:
     """Return the unverified hop field of a request whose client uses HTTPS, or b""."""
-    for field in head.specials:
-        if field.name == region_hop.FIELD and b";proto=https;" in field.value:
-            return field.value
+    for value in head.specials.get(region_hop.FIELD, ()):
+        if b";proto=https;" in value:
+            return value
     return b""

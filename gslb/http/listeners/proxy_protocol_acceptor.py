@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from gslb.common.limit_log import LimitLog
 from gslb.common.socket_watch import SocketWatch
 from gslb.errors import HttpError
-from gslb.http.client_address import NOBODY, is_trusted, parse_address, parse_networks
+from gslb.http.client_address import NOBODY, parse_address, parse_networks
 from gslb.http.listeners.acceptor import ListeningSocket, OnSocket
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.proxy_protocol import (
@@ -69,7 +69,7 @@ class ProxyProtocolAcceptor:
 
     def _accept(self, sock: socket.socket, peer: str) -> None:
         address = parse_address(peer) if sock.family != socket.AF_UNIX else None
-        if address is not None and not is_trusted(address, self._networks):
+        if address is not None and address not in self._networks:
             detail = "the address is not in the listener's proxy_protocol"
             self.limit_log.handshake_failed("proxy_network", detail, peer)
             sock.close()

@@ -10,20 +10,20 @@ from __future__ import annotations
 import asyncio
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import cast
 
 from gslb.common.limit_log import LimitLog
 from gslb.errors import HttpError
 from gslb.http.access_lines import Details
-from gslb.http.client_address import Network, client_end, is_trusted
+from gslb.http.client_address import Networks, address_text, client_end
 from gslb.http.forwarding import Peer, client_scheme, uses_tls
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.client_socket import DRAIN_IDLE_S
 from gslb.http.listeners.http_server import IDLE, HttpConnection, HttpServer
 from gslb.http.own_responses import WELL_KNOWN, error_response
 from gslb.http.request import Request
-from gslb.http.request_head import TARGET_BYTES_MAX, Field, RequestHead, bad_request
+from gslb.http.request_head import NO_SPECIALS, TARGET_BYTES_MAX, RequestHead, Specials, bad_request
 from gslb.http.sweeper import Sweep, surviving
 from gslb.http.variables import RequestVariables
 from gslb.model import Address
@@ -48,7 +48,7 @@ class RedirectServer(HttpServer, ABC):
         limit_log: LimitLog | None = None,
     ) -> None:
         super().__init__(clock, wall_clock, clients, limit_log)
-        self.trusted: Sequence[Network] = ()  # the networks of trusted proxies
+        self.trusted: Networks = ()  # the networks of trusted proxies
         self.real_ip_header = ""  # the field in which they name the client
         self.region = ""  # for the variable of this name
         # This applies `response_headers` to a complete response.
@@ -65,9 +65,9 @@ class RedirectServer(HttpServer, ABC):
     def count(self, status: int) -> None:
         """Count a response by its status."""
 
-    def client(self, peer: Address, specials: Sequence[Field]) -> Address:
+    def client(self, peer: Address, specials: Specials) -> Address:
         """Return the client's address: the peer's, unless a trusted proxy names another."""
-        if self.trusted and is_trusted(peer, self.trusted):
+        if peer in self.trusted:
             return client_end(specials, peer, self.trusted, self.real_ip_header)[0]
         return peer
 
@@ -134,10 +134,10 @@ class RedirectConnection(HttpConnection, ABC):
             return b"\r\nConnection: close" + self.runtime.head_end
         return self.runtime.head_end
 
-    def has_tls(self, specials: Sequence[Field]) -> bool:
+    def has_tls(self, specials: Specials) -> bool:
         """Whether the client's own connection has TLS. It may end at a trusted proxy."""
         runtime = self.runtime
-        if not (runtime.trusted and is_trusted(self.address, runtime.trusted)):
+        if self.address not in runtime.trusted:
             return uses_tls(self._scheme)
         _, named = client_end(specials, self.address, runtime.trusted, runtime.real_ip_header)
         return uses_tls(client_scheme(specials, Peer(b"", True, self._scheme), named))
@@ -176,11 +176,11 @@ class RedirectConnection(HttpConnection, ABC):
         """See HttpConnection. The log gets the first line of what could not be parsed."""
         method = b"HEAD" if data.startswith(b"HEAD ") else b""
         first_line = data[:TARGET_BYTES_MAX].partition(b"\r")[0]
-        received = Request(method, "", first_line, b"", str(self.address).encode())
-        self._answer_error(error, self.address, received, ())
+        received = Request(method, "", first_line, b"", address_text(self.address))
+        self._answer_error(error, self.address, received, NO_SPECIALS)
 
     def _edited(
-        self, response: bytes, details: Details, received: Request, specials: Sequence[Field]
+        self, response: bytes, details: Details, received: Request, specials: Specials
     ) -> tuple[bytes, Details]:
         """Apply `response_headers` to a response, and add the log's variables to `details`."""
         runtime = self.runtime
@@ -200,7 +200,7 @@ class RedirectConnection(HttpConnection, ABC):
         return response, details
 
     def _answer_error(
-        self, error: HttpError, client: Address, received: Request, specials: Sequence[Field]
+        self, error: HttpError, client: Address, received: Request, specials: Specials
     ) -> None:
         runtime = self.runtime
         runtime.count(error.status)
@@ -241,7 +241,7 @@ class RedirectConnection(HttpConnection, ABC):
         if log.share < 1.0 and not (details and details.reason) and runtime.random() >= log.share:
             return
         if self._logged is None or self._logged[0] is not client:
-            self._logged = client, str(client).encode()
+            self._logged = client, address_text(client)
         log.add(
             (
                 runtime.wall_clock(),
@@ -261,4 +261,4 @@ class RedirectConnection(HttpConnection, ABC):
 
 def _request(head: RequestHead, data: bytes, client: Address) -> Request:
     host = head.host.decode("ascii")
-    return Request(head.method, host, head.target, data[: head.end], str(client).encode())
+    return Request(head.method, host, head.target, data[: head.end], address_text(client))

@@ -21,6 +21,7 @@ from gslb.http.listeners.acceptor import ProtocolServer
 from gslb.http.listeners.handshakes import Handshakes, Serve, with_h2c
 from gslb.http.listeners.https_redirect import HttpsRedirect, hop_secrets, hosts_of
 from gslb.http.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor
+from gslb.http.request_head import request_parser
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import Listener, Plan
 from gslb.node.worker.client_limits import ClientLimits
@@ -168,7 +169,7 @@ class Listeners:
                 redirect = self._redirects[address]
                 redirect.swap(listener.redirect, hosts, hop_secrets(plan))
                 balancer = plan.balancer or plan.forwarding.balancer
-                redirect.head_bytes_max = balancer.buffers.head_bytes
+                redirect.parser = request_parser(balancer.buffers.head_bytes)
                 redirect.region = balancer.region
                 edits = own_response_edits(balancer.response_fields)
                 redirect.edit_response = edits.apply_to_message if edits is not None else None

@@ -67,11 +67,11 @@ from gslb.http.compression import Compression, coded_head, not_modified_head
 from gslb.http.cookies import cookie_changes, cookie_set_by, with_cookie, without_cookie
 from gslb.http.forwarding import (
     Peer,
+    forwarding_lines,
     is_chunked,
-    is_plain,
     is_resumable,
     is_stream_response,
-    request_head,
+    request_lines,
     response_head,
     split_message,
     switch_head,
@@ -92,11 +92,10 @@ from gslb.http.request import Request
 from gslb.http.request_head import (
     CHUNKED,
     HEAD_BYTES_MAX,
-    PLAIN_REQUEST,
     method_overrides,
     parse_request,
 )
-from gslb.http.response_head import PLAIN_RESPONSE, RESPONSE_HEAD_BYTES_MAX, parse_response
+from gslb.http.response_head import RESPONSE_HEAD_BYTES_MAX, parse_response
 from gslb.http.tls.client_hello import offers_tls_1_3
 from gslb.http.variables import HeaderTemplate, RequestVariables
 from gslb.http.websocket import frames_end
@@ -153,7 +152,6 @@ FOLLOWING_HOST = ServerConnections(
 
 def read_request(data: bytes) -> None:
     """All that the proxy may do with the head of a request."""
-    PLAIN_REQUEST(data)
     head = parse_request(data)
     if head is None:
         return
@@ -165,13 +163,13 @@ def read_request(data: bytes) -> None:
     COMPRESSION.accepted(request)
     request.query(b"q")
     PATHS.matching(request.path)
-    is_plain(data, head)
     verify(request.header(b"x-gslb-hop") or b"", head.method, head.host, head.target, b"secret", 1)
     forwarded_certificate(head.specials, b"digest")
     peer = Peer(b"192.0.2.1", trusted=True)
-    sent = request_head(
-        data, head, peer, b"host", b"id", lambda _: False, upgrades(head, frozenset({b"websocket"}))
-    )
+    upgrade = upgrades(head, frozenset({b"websocket"}))
+    sent = data[: head.end - 2] if head.is_plain else request_lines(head, peer, b"host", upgrade)
+    sent += forwarding_lines(peer, b"host", head.specials) + b"id\r\n\r\n"
+    forwarding_lines(peer._replace(real_ip_header="forwarded"), b"host", head.specials)
     method_overrides(data)
     REWRITE.apply(without_cookie(sent, b"session"), head.target)
     escaped(data)
@@ -197,7 +195,6 @@ def read_request(data: bytes) -> None:
 
 def read_response(data: bytes) -> None:
     """All that the proxy may do with the head of a response."""
-    PLAIN_RESPONSE(data)
     head = parse_response(data)
     if head is None:
         return
@@ -207,8 +204,8 @@ def read_response(data: bytes) -> None:
     cookie_changes(data)
     with_cookie(data, b"Set-Cookie: a=b\r\n", 1)
     if head.status == 101:
-        switch_head(data, head, b"websocket")
-    sent = EDITS.apply_to_message(response_head(data, head, CHUNKED, close=False, date=b"today"))
+        switch_head(head, b"websocket")
+    sent = EDITS.apply_to_message(response_head(head, CHUNKED, close=False, date=b"today"))
     LocationRewrite("/app/*", "/").apply(sent, "host", ())
     location_path(sent)
     remove_server_origin(sent, "host", Server("a", "host", 80), (), has_tls=True)

@@ -4,15 +4,24 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.http.client_address import PAIRS_MAX, client_end, parse_address, parse_networks
-from gslb.http.request_head import Field
+from gslb.http.client_address import (
+    PAIRS_MAX,
+    address_text,
+    client_end,
+    parse_address,
+    parse_networks,
+)
+from tests.support.inputs.random_input import RANDOMS
 
 PROXY = ip_address("10.0.0.1")
 TRUSTED = parse_networks(["10.0.0.0/8", "fd00::/8"])
 
 
-def fields(*pairs: tuple[str, str]) -> tuple[Field, ...]:
-    return tuple(Field(name.encode(), value.encode(), 0, 0) for name, value in pairs)
+def fields(*pairs: tuple[str, str]) -> dict[bytes, list[bytes]]:
+    specials = {}
+    for name, value in pairs:
+        specials.setdefault(name.encode(), []).append(value.encode())
+    return specials
 
 
 @pytest.mark.parametrize(
@@ -124,4 +133,40 @@ def test_a_long_list_is_read_from_the_right_only():
 
 
 def test_networks_that_are_none_are_left_out():
-    assert len(parse_networks(["10.0.0.0/8", "nonsense", "10.1.2.3/8", "::1"])) == 3
+    networks = parse_networks(["nonsense", "10.1.2.3/8", "::1", "::ffff:192.0.2.0/120"])
+    assert ip_address("10.0.0.0") in networks
+    assert ip_address("::1") in networks
+    assert ip_address("192.0.2.1") not in networks
+    assert not parse_networks(["nonsense"])
+
+
+@given(RANDOMS)
+def test_addresses_are_read_and_written_as_by_the_standard_library(rng):
+    parts = [
+        "0",
+        "0",
+        "1",
+        "01",
+        "255",
+        "256",
+        "ffff",
+        "Ab",
+        "00000",
+        "",
+        "",
+        "1.2.3.4",
+        " ",
+        "\0",
+        "²",
+    ]
+    for _ in range(300):
+        separator, count = rng.choice([(".", rng.randint(3, 5)), (":", rng.randint(3, 9))])
+        text = separator.join(rng.choices(parts[: rng.choice([3, 8, 12, 15])], k=count))
+        try:
+            address = ip_address(text)
+        except ValueError:
+            assert parse_address(text) is None
+        else:
+            address = getattr(address, "ipv4_mapped", None) or address
+            assert parse_address(text) == address
+            assert address_text(address) == str(address).encode()

@@ -9,7 +9,7 @@ from gslb.http.client_certificate import (
     forwarded_certificate,
     presented_certificate,
 )
-from gslb.http.request_head import request_specials
+from gslb.http.request_head import parse_request
 
 
 def certificate_of(*subject):
@@ -36,7 +36,7 @@ def test_a_subject_can_neither_add_attributes_nor_break_the_head(name, written):
 def test_another_node_accepts_the_fields_also_with_the_names_of_http2(subject):
     certificate = certificate_of(*subject)
     lines = certificate.lines.replace(b"Client-Cert", b"client-cert")
-    specials = request_specials(b"GET / HTTP/1.1\r\nHost: a\r\n%b\r\n" % lines)
+    specials = parse_request(b"GET / HTTP/1.1\r\nHost: a\r\n%b\r\n" % lines).specials
     assert forwarded_certificate(specials, certificate.digest) == certificate
     assert forwarded_certificate(specials, b"") == NO_CERTIFICATE
     assert forwarded_certificate(specials, b"0" * 32) == NO_CERTIFICATE

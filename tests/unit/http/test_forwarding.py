@@ -7,9 +7,9 @@ import pytest
 from gslb.errors import HttpError
 from gslb.http.forwarding import (
     Peer,
-    is_plain,
-    plain_suffix,
-    request_head,
+    client_scheme,
+    forwarding_lines,
+    request_lines,
     response_head,
     switch_head,
     trusted_request_id,
@@ -32,19 +32,15 @@ def forwarded(data: bytes, peer: Peer = PEER) -> list[bytes]:
     """The lines of the head that a server gets."""
     request = parse_request(data)
     assert request is not None
-    out = request_head(data, request, peer, b"default.example", b"id-1", is_configured)
-    assert out.endswith(b"\r\n\r\n")
+    host = request.host or b"default.example"
+    scheme = client_scheme(request.specials, peer)
+    out = data[: request.end - 2] if request.is_plain else request_lines(request, peer, host)
+    out += forwarding_lines(peer, host, request.specials, b"", scheme, is_configured)
+    out += b"id-1\r\n\r\n"
     again = parse_request(out)  # what we send is valid by our own rules
     assert again is not None
     assert (again.length, again.target, again.minor) == (request.length, request.target, 1)
     return out.split(b"\r\n")[:-2]
-
-
-def test_fast_path_adds_the_same_forwarding_headers_as_the_slow_path():
-    data = b"GET / HTTP/1.1\r\nHost: a.example:80\r\nA: b\r\n\r\n"
-    for peer in (PEER, TRUSTED, Peer(b"::1", False, b"https")):
-        suffix = plain_suffix(peer, b"a.example:80", b"id-")
-        assert data[:-2] + suffix + b"1\r\n\r\n" == b"\r\n".join([*forwarded(data, peer), b"", b""])
 
 
 def test_order_and_bytes_of_what_stays_are_kept():
@@ -183,8 +179,8 @@ def test_forwarded_keeps_only_configured_hosts(sent, kept):
 )
 def test_a_request_id_is_believed_from_a_trusted_proxy_if_it_is_one(value, believed):
     request = parse_request(b"GET / HTTP/1.1\r\nHost: a\r\nX-Request-Id: " + value + b"\r\n\r\n")
-    assert trusted_request_id(request, TRUSTED) == believed
-    assert trusted_request_id(request, PEER) is None
+    assert trusted_request_id(request.specials, TRUSTED) == believed
+    assert trusted_request_id(request.specials, PEER) is None
 
 
 @pytest.mark.parametrize(
@@ -203,13 +199,13 @@ def test_a_request_id_is_believed_from_a_trusted_proxy_if_it_is_one(value, belie
     ],
 )
 def test_is_plain_detects_requests_that_need_no_header_rewriting(data, plain):
-    assert is_plain(data, parse_request(data)) is plain
+    assert parse_request(data).is_plain is plain
 
 
 @pytest.mark.parametrize("value", [b" chunked\t", b"chunked\t", b"\tchunked", b" chunked "])
 def test_a_server_gets_chunked_without_unusual_whitespace(value):
     data = b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding:%b\r\n\r\n" % value
-    assert not is_plain(data, parse_request(data))
+    assert not parse_request(data).is_plain
     assert b"Transfer-Encoding: chunked" in forwarded(data)
 
 
@@ -217,7 +213,7 @@ def test_a_server_gets_chunked_without_unusual_whitespace(value):
 
 
 def answered(data: bytes, length: int | None, close: bool = False) -> list[bytes]:
-    out = response_head(data, parse_response(data), length, close, b"now")
+    out = response_head(parse_response(data), length, close, b"now")
     assert parse_response(out) is not None
     return out.split(b"\r\n")[:-2]
 
@@ -276,20 +272,20 @@ ALLOWED = frozenset({b"websocket", b"chat/2"})
 def test_only_protocols_that_may_be_switched_to_are_offered(data, offered):
     head = parse_request(data)
     assert upgrades(head, ALLOWED) == offered
-    out = request_head(data, head, PEER, b"a", b"1", is_configured, offered)
+    out = request_lines(head, PEER, b"a", offered) + b"\r\n"
     assert parse_request(out).upgrade == offered
 
 
 def test_the_server_may_switch_to_what_was_offered_only():
     data = b"HTTP/1.1 101 X\r\nUpgrade: WebSocket\r\nConnection: upgrade, X-Hop\r\nX-Hop: 1\r\nX-Keep: 2\r\n\r\nmore"
     head = parse_response(data)
-    out = switch_head(data, head, b"chat/2, websocket")
+    out = switch_head(head, b"chat/2, websocket")
     assert (
         out == b"HTTP/1.1 101 X\r\nX-Keep: 2\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
     )
     for offered in (b"", b"chat/2", b"web"):
         with pytest.raises(HttpError, match="didn't request"):
-            switch_head(data, head, offered)
+            switch_head(head, offered)
 
 
 # Buffered bodies

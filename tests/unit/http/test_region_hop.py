@@ -16,7 +16,7 @@ REQUEST = b"GET /a?b=c HTTP/1.1\r\nHost: www.example.com\r\nX-Forwarded-For: 203
 def shown(request):
     """The mark as the other region finds it, with what it is read by."""
     head = parse_request(request)
-    value = next(field.value for field in head.specials if field.name == FIELD)
+    value = head.specials[FIELD][0]
     return value, head.method, head.host, head.target
 
 

@@ -1,4 +1,4 @@
-"""Request heads: what the one expression takes, what the long way says, and that the two never disagree."""
+"""Request heads: what is read from them, and what is refused. See also test_heads_reference.py."""
 
 from __future__ import annotations
 
@@ -8,16 +8,15 @@ import pytest
 from hypothesis import given
 
 from gslb.errors import HttpError
-from gslb.http.forwarding import is_plain
 from gslb.http.request_head import (
     CHUNKED,
     FIELDS_MAX,
     HEAD_BYTES_MAX,
-    PLAIN_REQUEST,
     TARGET_BYTES_MAX,
     connection_options,
     parse_length,
     parse_request,
+    request_parser,
 )
 from tests.support.inputs.random_input import RANDOMS, noise
 
@@ -39,14 +38,12 @@ def refusal(data: bytes) -> tuple[int, str]:
     return caught.value.status, caught.value.reason
 
 
-# The one expression
-
-
 def test_a_browsers_head_is_plain():
-    match = PLAIN_REQUEST(BROWSER + b"body")
-    assert match is not None
-    assert match.groups() == (b"GET", b"/catalogue/a.html?x=1&y=%20", b"www.example.com:8080", None)
-    assert match.end() == len(BROWSER)
+    request = parse_request(BROWSER + b"body")
+    assert (request.method, request.target) == (b"GET", b"/catalogue/a.html?x=1&y=%20")
+    assert (request.host, request.length, request.end) == (b"www.example.com:8080", 0, len(BROWSER))
+    assert request.is_plain
+    assert not request.special_lines
 
 
 SPECIAL = (
@@ -57,7 +54,6 @@ SPECIAL = (
     b"Trailer: x",
     b"Upgrade: h2c",
     b"Expect: 100-continue",
-    b"Transfer-Encoding: chunked",
     b"Proxy-Connection: x",
     b"Proxy-Authorization: x",
     b"Proxy-Authenticate: x",
@@ -69,36 +65,22 @@ SPECIAL = (
     b"path_info: /a",
     b"X-Request-Id: a",
     b"X_Forwarded_For: a",
-    b"Content_Length: 1",
-    b"Host: a",
-    b"Content-Length: 1\r\nContent-Length: 1",
-    b"Content-Length: +1",
-    b"Content-Length:  1",
-    b"Content-Length: 1234567890123456",
 )
 
 
 @pytest.mark.parametrize("line", SPECIAL)
 @pytest.mark.parametrize("case", [bytes, bytes.lower, bytes.upper])
-def test_special_headers_do_not_match_the_fast_path(line, case):
-    assert PLAIN_REQUEST(head(case(line))) is None
-    assert PLAIN_REQUEST(head(b"A: b", case(line), b"C: d")) is None
+def test_python_sees_only_the_special_line_among_ordinary_ones(line, case):
+    request = parse_request(head(b"A: b", case(line), b"C: d", b"E: f"))
+    assert not request.is_plain
+    assert [found[0] for found in request.special_lines] == [case(line) + b"\r\n"]
 
 
-@pytest.mark.parametrize(
-    "line",
-    [b"TRACE / HTTP/1.1", b"CONNECT a:1 HTTP/1.1", b"GET * HTTP/1.1", b"GET http://a/ HTTP/1.1"],
-)
-def test_odd_request_lines_are_not_plain(line):
-    assert PLAIN_REQUEST(head(line=line)) is None
-
-
-def test_too_many_fields_are_not_plain():
-    assert PLAIN_REQUEST(head(*[b"A: b"] * 90)) is not None
-    assert PLAIN_REQUEST(head(*[b"A: b"] * FIELDS_MAX)) is None
-
-
-# The long way
+def test_the_field_that_names_the_client_is_special_in_every_spelling():
+    parse = request_parser(real_ip_header="cf-connecting-ip").parse
+    assert parse(BROWSER).is_plain
+    assert parse(head(b"CF-Connecting-IP: a")).specials[b"cf-connecting-ip"] == [b"a"]
+    assert not parse(head(b"CF_Connecting.IP: a")).is_plain
 
 
 def test_parse_request_extracts_request_line_framing_and_connection_options():
@@ -127,8 +109,7 @@ def test_parse_request_extracts_request_line_framing_and_connection_options():
         True,
     )
     assert request.options == {b"x-hop"}
-    assert request.specials[3].name == b"transfer-encoding"
-    assert request.specials[3].value == b"Chunked"
+    assert request.specials[b"transfer-encoding"] == [b"Chunked"]
 
 
 def test_upgrade_counts_only_if_connection_names_it():
@@ -147,7 +128,7 @@ def test_every_beginning_is_incomplete():
     for size in range(len(BROWSER)):
         assert parse_request(BROWSER[:size]) is None
         for scanned in (0, size // 2, max(0, size - 1)):
-            assert parse_request(BROWSER[:size], HEAD_BYTES_MAX, scanned) is None
+            assert request_parser().parse(BROWSER[:size], scanned) is None
 
 
 def test_limits():
@@ -164,7 +145,7 @@ def test_limits():
     assert refusal(head(*[b"A: b"] * FIELDS_MAX)) == (431, "too_many_fields")
     assert refusal(head(b"A: " + b"b" * HEAD_BYTES_MAX)) == (431, "head_too_large")
     with pytest.raises(HttpError, match="too large"):
-        parse_request(head(b"A: " + b"b" * 200), 100)
+        request_parser(1000).parse(head(b"A: " + b"b" * 1000))
 
 
 def test_what_can_never_become_a_head_is_refused_before_it_ends():
@@ -195,68 +176,6 @@ def test_connection_options():
     assert connection_options(b"") == frozenset()
     assert connection_options(b"a b") is None
     assert connection_options(b"a;b") is None
-
-
-# The two agree
-
-LINES = [
-    *SPECIAL,
-    b"Host: b",
-    b"Content-Length: 5",
-    b"content-length:5",
-    b"Connection: keep-alive",
-    b"connection:Keep-Alive",
-    b"A: b",
-    b"Accept:",
-    b"Cookie: \xff",
-    b"Hosts: a",
-    b"Teapot: a",
-    b"X-Forwarded: a",
-    b" A: b",
-    b"A : b",
-    b"A",
-    b"A: \x00",
-    b"A: b\nC: d",
-    b"A: b\rC: d",
-    b"",
-    b"Host:a",
-    b"Host:",
-    b"Host: [::1]",
-]
-REQUEST_LINES = [
-    b"GET / HTTP/1.1",
-    b"GET /%41 HTTP/1.1",
-    b"GET /%4 HTTP/1.1",
-    b"GET /# HTTP/1.1",
-    b"GET * HTTP/1.1",
-    b"POST /a HTTP/1.0",
-    b"TRACE / HTTP/1.1",
-    b"TRACES / HTTP/1.1",
-    b"get / HTTP/1.1",
-    b"GET  / HTTP/1.1",
-    b"GET / HTTP/1.2",
-    b"GET /\x7f HTTP/1.1",
-]
-
-
-@given(RANDOMS)
-def test_fast_path_regex_agrees_with_the_full_request_parser(rng):
-    """The expression may take less than `parse_request` does, never more, and reads the same out of it."""
-    for _ in range(200):
-        line = rng.choice(REQUEST_LINES)
-        lines = rng.choices(LINES, k=rng.randint(0, 5))
-        data = head(*lines, line=line, host=rng.choice((b"Host: a", b"hoSt:A:80", b"")))
-        match = PLAIN_REQUEST(data)
-        if match is None:
-            continue
-        request = parse_request(data)
-        assert request is not None
-        assert is_plain(data, request)
-        assert not request.close
-        method, target, name, length = match.groups()
-        assert (request.method, request.target, request.host) == (method, target, name.lower())
-        assert request.length == int(length or 0)
-        assert request.end == match.end()
 
 
 @given(RANDOMS)

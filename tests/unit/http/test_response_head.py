@@ -1,10 +1,9 @@
-"""Response heads: what the one expression takes, what the long way says, and that the two never disagree."""
+"""Response heads: what is read from them, corrected and refused. See also test_heads_reference.py."""
 
 from __future__ import annotations
 
 import contextlib
 import re
-from dataclasses import replace
 
 import pytest
 from hypothesis import given
@@ -12,7 +11,6 @@ from hypothesis import given
 from gslb.errors import HttpError
 from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import (
-    PLAIN_RESPONSE,
     RESPONSE_HEAD_BYTES_MAX,
     UNTIL_CLOSE,
     parse_response,
@@ -34,10 +32,10 @@ def head(*lines: bytes, line: bytes = b"HTTP/1.1 200 OK") -> bytes:
 
 
 def test_an_ordinary_head_is_plain():
-    match = PLAIN_RESPONSE(NGINX + b"body")
-    assert (match[1], match[2], match[4]) == (b"200", b"62", None)
-    assert match.end() == len(NGINX)
-    assert PLAIN_RESPONSE(head(b"Date: x", b"Transfer-Encoding: chunked"))[4] == b"chunked"
+    response = parse_response(NGINX + b"body")
+    assert (response.status, response.length, response.end) == (200, 62, len(NGINX))
+    assert response.is_plain
+    assert parse_response(head(b"Date: x", b"Transfer-Encoding: chunked")).is_plain
 
 
 @pytest.mark.parametrize(
@@ -54,12 +52,10 @@ def test_an_ordinary_head_is_plain():
         [b"Date: x", b"Content-Length: 1", b"Upgrade: h2"],
         [b"Date: x", b"Content-Length: 1", b"Trailer: x"],
         [b"Date: x", b"Content-Length: 1", b"Proxy-Authenticate: x"],
-        [b"Date: x", b"Content-Length: -1"],
-        [b"Date: x", b"Content-Length: 1", b"A : b"],
     ],
 )
-def test_missing_or_special_headers_do_not_match_the_fast_path(lines):
-    assert PLAIN_RESPONSE(head(*lines)) is None
+def test_missing_or_special_fields_are_not_plain(lines):
+    assert not parse_response(head(*lines)).is_plain
 
 
 @pytest.mark.parametrize(
@@ -67,19 +63,14 @@ def test_missing_or_special_headers_do_not_match_the_fast_path(lines):
     [b"HTTP/1.0 200 OK", b"HTTP/1.1 204 X", b"HTTP/1.1 304 X", b"HTTP/1.1 100 X", b"HTTP/1.1 200"],
 )
 def test_odd_status_lines_are_not_plain(line):
-    assert PLAIN_RESPONSE(head(b"Date: x", b"Content-Length: 0", line=line)) is None
+    assert not parse_response(head(b"Date: x", b"Content-Length: 0", line=line)).is_plain
 
 
 def test_parse_response_extracts_status_framing_and_connection_options():
     response = parse_response(
         head(b"Connection: X-Hop", b"content-length: 7", line=b"HTTP/1.0 404 Not Found")
     )
-    assert (response.status, response.minor, response.reason, response.length) == (
-        404,
-        0,
-        b"Not Found",
-        7,
-    )
+    assert (response.status, response.length) == (404, 7)
     assert (response.close, response.dated, response.options) == (True, False, {b"x-hop"})
     assert parse_response(head(b"Connection: keep-alive", line=b"HTTP/1.0 200")).close is False
     assert parse_response(head()).length == UNTIL_CLOSE
@@ -191,29 +182,6 @@ STATUS_LINES = [
 
 
 @given(RANDOMS)
-def test_fast_path_regex_agrees_with_the_full_response_parser(rng):
-    for _ in range(200):
-        line = rng.choice(STATUS_LINES)
-        lines = rng.choices(LINES, k=rng.randint(0, 5))
-        data = head(*lines, line=line)
-        match = PLAIN_RESPONSE(data)
-        if match is None:
-            continue
-        response = parse_response(data)
-        assert response is not None
-        assert (response.status, response.minor, response.close, response.dated) == (
-            int(match[1]),
-            1,
-            False,
-            True,
-        )
-        assert response.body_length(False) == (CHUNKED if match[2] is None else int(match[2]))
-        assert response.end == match.end()
-        names = {field.name for field in response.specials}
-        assert names <= {b"date", b"content-length", b"transfer-encoding", b"connection"}
-
-
-@given(RANDOMS)
 def test_parsed_head_is_normalized_and_reparses_identically(rng):
     for _ in range(30):
         line = rng.choice(STATUS_LINES)
@@ -225,13 +193,11 @@ def test_parsed_head_is_normalized_and_reparses_identically(rng):
             continue
         assert response.data[response.end :] == b"body"
         assert CLEAN(response.data[: response.end])
-        framing = [
-            field.name
-            for field in response.specials
-            if field.name in (b"content-length", b"transfer-encoding")
-        ]
+        framing = re.findall(rb"(?i)\n(?:content-length|transfer-encoding):", response.data)
         assert len(framing) == (response.length != UNTIL_CLOSE)
-        assert replace(parse_response(response.data), close=response.close) == response
+        again = parse_response(response.data)
+        for name in ("data", "status", "length", "end", "dated", "keep_alive_s"):
+            assert getattr(again, name) == getattr(response, name)
 
 
 @given(RANDOMS)

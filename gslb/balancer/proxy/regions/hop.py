@@ -5,18 +5,19 @@ http/region_hop.py has its format. The edges' front doors send the same field.
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from gslb.balancer.proxy.exchange import HttpExchange
 from gslb.balancer.proxy.regions.facts import RequestSite
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.http import region_hop
 from gslb.http.client_address import LISTS, NOBODY
 from gslb.http.client_certificate import forwarded_certificate
-from gslb.http.forwarding import Peer, client_scheme, uses_tls
+from gslb.http.forwarding import Peer, client_scheme, split_message, uses_tls
 from gslb.http.probe_token import is_signed_check
-from gslb.http.request_head import RequestHead, request_specials
+from gslb.http.request import Request
+from gslb.http.request_head import RequestHead
 from gslb.model import Plan
+
+_CLIENT_FIELDS = b"forwarded", b"x-forwarded-for", b"x-forwarded-proto"
 
 
 class HopSigner:
@@ -36,8 +37,8 @@ class HopSigner:
         if not peer.trusted:
             return region_hop.RegionHop(peer.address, peer.scheme, certificate_digest=digest)
 
-        request = exchange.as_received
-        specials = request_specials(request[: request.index(b"\r\n\r\n") + 4])
+        sent = Request(b"", "", b"", split_message(exchange.as_received)[0], b"")
+        specials = {name: values for name in _CLIENT_FIELDS if (values := sent.headers(name))}
         # If a trusted proxy doesn't name its client, sign NOBODY and not the proxy's address, which
         # the other region's access rules might allow. The head has already been rewritten for our
         # servers, so only a list such as X-Forwarded-For still shows that the client is unknown.
@@ -69,36 +70,32 @@ class HopSigner:
         Returns:
             None if the request has no hop field, and `peer` itself if its signature is invalid.
         """
-        for field in head.specials:
-            if field.name != region_hop.FIELD:
-                continue
-
-            client = region_hop.verify(
-                field.value,
-                head.method,
-                host,
-                head.target,
-                self._secret,
-                self._runtime.wall_s,
-                self._old_secrets,
-            )
-            if client is None:
-                return peer
-
-            return replace(
-                peer,
-                address=client.address,
-                scheme=client.scheme,
-                keeps_session=client.keeps_session,
-                trusted=False,
-                from_edge=client.sender == region_hop.EDGE,
-                sender=client.sender,
-                is_unserved=client.is_unserved,
-                service=client.service,
-                has_waited=client.has_waited,
-                certificate=forwarded_certificate(head.specials, client.certificate_digest),
-            )
-        return None
+        if region_hop.FIELD not in head.specials:
+            return None
+        client = region_hop.verify(
+            head.specials[region_hop.FIELD][0],
+            head.method,
+            host,
+            head.target,
+            self._secret,
+            self._runtime.wall_s,
+            self._old_secrets,
+        )
+        if client is None:
+            return peer
+        return Peer(
+            address=client.address,
+            trusted=False,
+            scheme=client.scheme,
+            keeps_session=client.keeps_session,
+            real_ip_header=peer.real_ip_header,
+            from_edge=client.sender == region_hop.EDGE,
+            sender=client.sender,
+            certificate=forwarded_certificate(head.specials, client.certificate_digest),
+            is_unserved=client.is_unserved,
+            service=client.service,
+            has_waited=client.has_waited,
+        )
 
     def has_signed_check(self, exchange: HttpExchange) -> bool:
         """Whether a request has the signature of a service's check."""

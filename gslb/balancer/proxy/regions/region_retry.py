@@ -246,13 +246,12 @@ class RegionRetry:
         self._copy.rerouted(forward.request)
         self._copy.try_next(forward.pool, forward.server)
 
-    def response_head(self, data: bytes, head: ResponseHead, length: int) -> bool:
+    def response_head(self, head: ResponseHead, length: int) -> None:
         """Judge the response, which stays intercepted until `_finish`."""
         status = head.status
         is_success = status < HTTPStatus.MULTIPLE_CHOICES or status == HTTPStatus.NOT_MODIFIED
-        is_good = is_success if self._needs_success else not is_server_failure(data)
+        is_good = is_success if self._needs_success else not is_server_failure(head.data)
         self._runtime.loop.call_soon(self._finish, is_good)
-        return False
 
     def fail(self, reason: str) -> None:
         self._runtime.loop.call_soon(self._finish, False)
@@ -317,5 +316,5 @@ class _WithoutInterim(ResponseWriter):
 
     __slots__ = ()
 
-    def interim(self, data: bytes, head: ResponseHead) -> None:
+    def interim(self, head: ResponseHead) -> None:
         pass

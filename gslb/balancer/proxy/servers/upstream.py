@@ -15,7 +15,7 @@ import socket
 import ssl
 from collections import OrderedDict, deque
 from collections.abc import Callable, Generator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import Protocol, cast
 
@@ -42,8 +42,6 @@ from gslb.http.proxy_protocol import ConnectionAddresses
 from gslb.http.region_hop import MISDIRECTED
 from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import (
-    PLAIN_RESPONSE,
-    RESPONSE_HEAD_BYTES_MAX,
     UNTIL_CLOSE,
     ResponseHead,
     bad_response,
@@ -166,14 +164,14 @@ class ResponseEvents(Protocol):
             HttpError: If the client didn't request an upgrade.
         """
 
-    def send_head(self, head: bytes, body: bytes | None = None) -> None:
-        """Called to forward a plain head, with the whole body if that has arrived, too."""
-
-    def response_head(self, data: bytes, head: ResponseHead, length: int) -> bool:
-        """Called to forward a final head, unless it is plain. Return False to intercept it until `release`.
+    def response_head(self, head: ResponseHead, length: int) -> bytes | None:
+        """Called to adapt a final head, if need be. Return None to intercept it until `release`.
 
         `length` is the size of the body in bytes, CHUNKED, or UNTIL_CLOSE.
         """
+
+    def send_head(self, head: bytes, body: bytes | None = None) -> None:
+        """Called to forward a final head, with the whole body if that has arrived, too."""
 
     def response_done(self, status_line: bytes) -> None:
         """Called when the response is complete and the connection has been released.
@@ -515,9 +513,9 @@ class ServerConnections:
 class _InterceptedResponse:
     """The arguments of `response_head`, and what the loss of the connection leaves to be done."""
 
-    data: bytes
     head: ResponseHead
     length: int
+    body: bytes  # so far
     # It isn't bound to the Upstream, because that would be a reference cycle.
     after_body: Callable[[Upstream], None] | None = None
 
@@ -536,7 +534,6 @@ class Upstream(SocketReader, asyncio.Protocol):
         fresh: Whether the connection has yet to complete its first response.
         is_kept: Whether an idle connection has outlived a response: it has served another request, or
             has stayed open for SURPLUS_IDLE_S.
-        response_begun: Whether the full parser has received data for the current request.
         got_eof: Whether the server has closed its side properly. With TLS, that takes a
             close_notify alert.
         idle_timeout_s: That of the pool, unless the server has announced a shorter one.
@@ -565,7 +562,6 @@ class Upstream(SocketReader, asyncio.Protocol):
         "may_close_early",
         "phase",
         "request",
-        "response_begun",
         "reusable",
         "status_line",
         "write_paused",
@@ -588,7 +584,6 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.status_line = b""
         self.fresh = True
         self.is_kept = False
-        self.response_begun = False
         self.paused = 0
         self.write_paused = False
         self.interim_count = 0
@@ -671,7 +666,7 @@ class Upstream(SocketReader, asyncio.Protocol):
             # With TLS, only close_notify proves that the data wasn't truncated (RFC 8446 §6.1).
             complete = self.got_eof or self.connections.tls is None
             if self.body_left == UNTIL_CLOSE and exc is None and complete:
-                request.writer.end_body()
+                request.writer.body((), is_last=True)
                 request.response_done(self.status_line)
             else:
                 end = "within the response" if complete else "without the close_notify of TLS"
@@ -680,7 +675,7 @@ class Upstream(SocketReader, asyncio.Protocol):
             # If a reused connection ends without any response, the server probably closed it for
             # being idle while the request was in flight. This may happen again, so requests that
             # aren't safe to repeat avoid idle connections for a while.
-            stale = not self.fresh and not self.response_begun
+            stale = not self.fresh and phase == REQUEST_SENT
             if stale:
                 self.connections.unsafe_until = request.runtime.now + UNSAFE_S
             request.upstream_lost(stale, unread=isinstance(exc, ConnectionResetError))
@@ -782,157 +777,136 @@ class Upstream(SocketReader, asyncio.Protocol):
             self.transport.write(message)
 
     def data_received(self, data: bytes) -> None:
-        """Give a plain response to its request, usually with its whole body at once.
-
-        A response is plain if it matches `PLAIN_RESPONSE`, so that it can be forwarded unchanged.
-        """
         request = self.request
-
         try:
-            # The fast path handles only the start of a response. It also requires that the request was
-            # sent completely, that the response may have a body, and that no rule needs its fields.
-            if (
-                self.phase != REQUEST_SENT
-                or request is None
-                or request.body_left
-                or request.method == b"HEAD"
-                or request.inspects_response
-            ):
-                self._receive_slow_path(data)
-                return
-
-            match = PLAIN_RESPONSE(data, 0, RESPONSE_HEAD_BYTES_MAX)
-            if match is None:
-                self._receive_slow_path(data)
-                return
-
-            end = match.end()
-            length = int(match[2] or CHUNKED)
-
-            # Unless exactly the whole body came with the head, write the head alone and stream the
-            # body. This includes all chunked bodies, because CHUNKED is negative.
-            if len(data) - end != length:
-                self.status_line = data[:STATUS_END]
-                request.send_head(data[:end])
-                self._start_body(request, length, data[end:])
-                return
-
-            if length > LARGE_READ_BYTES:
-                request.runtime.turn.note_large_read()
-            request.send_head(data[:end], data[end:])
-
-            # The response is complete. Return the connection to the pool, and finish the request.
-            self.phase = FREE
-            self.request = None
-            self.fresh = False
-            if self.paused:
-                self.resume(self.paused)
-            self.connections.add_idle(self, request.runtime.now)
-            request.response_done(data)
+            if request is None:
+                # No request expects this data. It must not become the response to the next one.
+                self.abort()
+            elif self.phase == READING_BODY:
+                self._forward_body(request, data)
+            elif self.phase == INTERCEPTED:
+                self._intercepted.body += data  # it was on its way when reading was paused
+            else:
+                try:
+                    head = parse_response(data) if self.phase == REQUEST_SENT else None
+                    if head is None or head.status < 200:
+                        self._await_final_head(request, data)
+                    else:
+                        self._forward_head(request, head.data, head)
+                except HttpError as error:
+                    self.abort()
+                    request.upstream_failed(error)
         except Exception:
             with self._contained(request):
                 raise
 
-    # Responses that are not plain
-
-    def _receive_slow_path(self, data: bytes) -> None:
-        """Handle all data but the start of a plain response."""
-        request = self.request
-        if self.phase == READING_BODY and request is not None:
-            self._forward_body(request, data)
-        elif self.phase in (REQUEST_SENT, READING_HEAD) and request is not None:
-            self.response_begun = True
-            try:
-                self._parse_heads(request, self.buffer + data, len(self.buffer))
-            except HttpError as error:
-                self.abort()
-                request.upstream_failed(error)
-        elif self.phase == INTERCEPTED:
-            self._intercepted.data += data  # it was already on its way when reading was paused
-        else:
-            # No request expects this data. It must not become the response to the next request.
-            self.abort()
-
-    def _parse_heads(self, request: ResponseReceiver, data: bytes, scanned: int) -> None:
-        """Parse and forward any interim response heads, and then the final one.
-
-        The first `scanned` bytes of `data` have already been searched for the end of a head.
-        """
-        while True:
-            head = parse_response(data, scanned)
-            if head is None:
-                self.buffer = data
-                self.phase = READING_HEAD
-                return
-
-            self.buffer = b""
-            if head.status == MISDIRECTED and request.passes_on_region_error():
-                head = parse_response(restored_error(head.data, head.end)) or head
-            data = head.data
-
+    def _await_final_head(self, request: ResponseReceiver, data: bytes) -> None:
+        """Collect a head that comes in parts, and forward the interim responses before the final one."""
+        self.phase = READING_HEAD
+        scanned = len(self.buffer)
+        data = self.buffer + data
+        self.buffer = b""
+        while (head := parse_response(data, scanned)) is not None:
             if head.status >= 200:
-                self._forward_head(request, data, head)
+                self.interim_count = 0
+                head.mark_changed()
+                self._forward_head(request, head.data, head)
                 return
             if head.status == 101:
-                request.protocol_switched(self, data, head)
+                request.protocol_switched(self, head.data, head)
                 return
 
-            # Forward the interim response. Another head may follow it in the same data.
+            # Another head may follow an interim response in the same data.
             self.interim_count += 1
             if self.interim_count > INTERIM_RESPONSES_MAX:
                 raise bad_response("too many interim responses")
-            request.writer.interim(data, head)
-            data = data[head.end :]
+            request.writer.interim(head)
+            data = head.data[head.end :]
             scanned = 0
-            self.phase = READING_HEAD
+        self.buffer = data
 
     def _forward_head(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
-        """Forward a final head, unless the request is retried because of it."""
-        if head.status > 400:
-            # A server can answer 421, too. Only that of a region proves the request to be unsent.
-            is_final = head.status == MISDIRECTED and not is_own_error(data, head.end)
-            if not is_final and request.retries_status(head.status):
+        """Forward a final head, and the part of the body that follows it in `data`."""
+        if (
+            head.is_plain
+            and not (request.inspects_response or request.body_left)
+            and request.method != b"HEAD"
+        ):
+            framed: bytes | None = data[: head.end]
+            length = head.length
+        else:
+            if head.status == MISDIRECTED and request.passes_on_region_error():
+                head = parse_response(restored_error(data, head.end)) or head
+                data = head.data
+            if head.status > 400 and self._is_retried(request, head):
+                return
+            length = head.body_length(request.method == b"HEAD")
+            framed = self._adapt_head(request, head, length)
+            if framed is None:
                 return
 
-        length = head.body_length(request.method == b"HEAD")
+        self.status_line = data[:STATUS_END]
+        body = data[head.end :]
+        if len(body) != length or request.writer.compresses:
+            request.send_head(framed)
+            self._start_body(request, length, body)
+            return
+        if length > LARGE_READ_BYTES:
+            request.runtime.turn.note_large_read()
+        request.send_head(framed, body)
+        self._finish_response(request, self.reusable)
+
+    def _is_retried(self, request: ResponseReceiver, head: ResponseHead) -> bool:
+        # A server can answer 421, too. Only that of a region proves the request to be unsent.
+        is_final = head.status == MISDIRECTED and not is_own_error(head.data, head.end)
+        return not is_final and request.retries_status(head.status)
+
+    def _adapt_head(
+        self, request: ResponseReceiver, head: ResponseHead, length: int
+    ) -> bytes | None:
+        """Note what a head says about this connection. Return it for the client, or intercept it."""
         self.reusable = not head.close and length != UNTIL_CLOSE
+        if length == len(head.data) - head.end and request.has_unsent_body:
+            self.reusable = False  # see `_finish_body`
         if head.keep_alive_s < math.inf:
             self.idle_timeout_s = min(self.idle_timeout_s, head.keep_alive_s - KEEP_ALIVE_MARGIN_S)
             self.may_close_early = False
-        self.status_line = data[:STATUS_END]
 
-        if request.response_head(data, head, length):
-            self._start_body(request, length, data[head.end :])
-        else:
+        framed = request.response_head(head, length)
+        if framed is None:
             self.phase = INTERCEPTED
-            self._intercepted = _InterceptedResponse(data, head, length)
+            self.status_line = head.data[:STATUS_END]
+            self._intercepted = _InterceptedResponse(head, length, head.data[head.end :])
             self.pause(RESPONSE_INTERCEPTED)
+        return framed
 
     def release(self, request: ResponseReceiver) -> None:
         """Give the response that is INTERCEPTED to a request, which need not be the one that was sent."""
         intercepted = self._intercepted
         del self._intercepted
         self.request = request
-        request.response_head(intercepted.data, intercepted.head, intercepted.length)
-        self._start_body(request, intercepted.length, intercepted.data[intercepted.head.end :])
+        framed = request.response_head(intercepted.head, intercepted.length)
+        assert framed is not None  # a request has at most one copy
+        request.send_head(framed)
+        self._start_body(request, intercepted.length, intercepted.body)
         if intercepted.after_body is None:
             self.resume(RESPONSE_INTERCEPTED)
         else:
             intercepted.after_body(self)
 
     def _start_body(self, request: ResponseReceiver, length: int, body: bytes) -> None:
-        """Start to forward the body, after the head was written."""
+        """Start to forward the body, after `send_head`."""
         self.phase = READING_BODY
         self.body_left = length
         if length == CHUNKED:
             self.chunks = ChunkedBody("server", request.writer.frames_body)
-        else:
-            self.chunks = None
 
         # An empty body is already complete, and no further data will arrive to finish it.
         if body or length == 0:
             self._forward_body(request, body)
-        elif length > 0:
+            return
+        request.writer.flush()
+        if length > 0:
             request.body_moved()  # the idle timeout begins
 
     def _forward_body(self, request: ResponseReceiver, data: bytes) -> None:
@@ -960,6 +934,7 @@ class Upstream(SocketReader, asyncio.Protocol):
                 pieces, used = self.chunks.feed(data)
             except HttpError as error:
                 self.abort()
+                request.writer.flush()
                 request.response_truncated(str(error))
                 return
             done = self.chunks.done
@@ -970,14 +945,13 @@ class Upstream(SocketReader, asyncio.Protocol):
             self.body_left -= used
             done = not self.body_left
 
-        if used:
-            request.writer.body(pieces)
+        request.writer.body(pieces, is_last=done)
 
         # Finish the response, or let other connections run before more of it is handled. They get a
         # turn if data is left over, if the worker is congested, or after a long read of chunks,
         # which are expensive to parse.
         if done:
-            self._finish_response(request, extra=used < received)
+            self._finish_body(request, extra=used < received)
         elif (
             used < received
             or request.runtime.is_congested
@@ -994,25 +968,22 @@ class Upstream(SocketReader, asyncio.Protocol):
             with self.request.contained():
                 self._forward_body(self.request, data)
 
-    def _finish_response(self, request: ResponseReceiver, extra: bool) -> None:
-        """Finish a complete response. `extra` is true if the server has sent more data after it."""
-        request.writer.end_body()
-
+    def _finish_body(self, request: ResponseReceiver, *, extra: bool) -> None:
+        """Finish a body that has come in parts. `extra` is true if more data has followed it."""
         # Reuse the connection only if it's certain where the next message begins on both sides.
         # That isn't the case after surplus data, an unfinished request, or malformed chunks.
         reusable = self.reusable and not (
             extra or request.has_unsent_body or (self.chunks and not self.chunks.is_clean)
         )
-
-        # Reset the state for the next request.
-        self.phase = FREE
-        self.request = None
         self.chunks = None
         self.buffer = b""
+        self._finish_response(request, reusable)
+
+    def _finish_response(self, request: ResponseReceiver, reusable: bool) -> None:
+        """Release the connection after a complete response, and finish the request."""
+        self.phase = FREE
+        self.request = None
         self.fresh = False
-        self.response_begun = False
-        self.reusable = True
-        self.interim_count = 0
         if self.paused:
             self.resume(self.paused)
 
@@ -1031,18 +1002,6 @@ class ReportingUpstream(Upstream):
 
     __slots__ = ()
 
-    def data_received(self, data: bytes) -> None:
-        """Keep a response with a load report off the hot path."""
-        if (
-            self.phase == REQUEST_SENT
-            and self.connections.reports
-            and _REPORT_LINE.search(data) is not None
-        ):
-            with self._contained(self.request):
-                self._receive_slow_path(data)
-        else:
-            super().data_received(data)
-
     def _forward_head(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
         """Remove load reports from the head, since they are not for the client."""
         if self.connections.reports and (reports := _REPORT_LINE.findall(data, 0, head.end)):
@@ -1052,6 +1011,8 @@ class ReportingUpstream(Upstream):
             data = _REPORT_LINE.sub(b"", data[: head.end]) + data[head.end :]
             # Parse the head again, because its offsets have changed. It was complete before, so
             # `parse_response` never returns None.
-            head = replace(parse_response(data) or head, close=head.close)
+            close = head.close
+            head = parse_response(data) or head
+            head.mark_changed(close=close)
 
-        super()._forward_head(request, data, head)
+        super()._forward_head(request, head.data, head)

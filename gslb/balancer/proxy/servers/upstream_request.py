@@ -13,6 +13,7 @@ from typing import Protocol
 from gslb.balancer.proxy.phases import (
     COLLECTING,
     CONNECTING,
+    DISCONNECTED,
     FREE,
     QUEUED,
     READY,
@@ -102,7 +103,7 @@ class RequestOwner(Protocol):
     """What an UpstreamRequest reports to its RequestHandler, and what it needs to know for a retry."""
 
     def send_head(self, head: bytes, body: bytes | None = None) -> None: ...
-    def response_head(self, data: bytes, head: ResponseHead, length: int) -> bool: ...
+    def response_head(self, head: ResponseHead, length: int) -> bytes | None: ...
     def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None: ...
     def response_done(self, status_line: bytes, seconds: float, server: Server | None) -> None: ...
     def server_finished(self, status_line: bytes, server: Server) -> bool: ...
@@ -137,7 +138,7 @@ class UpstreamRequest:
         spooled: What follows `message` in each try, if the body has gone to a temporary file.
         body_left: What the client has yet to send of the body: a number of bytes, or CHUNKED.
         key: The value that the pool's algorithm hashes, if it hashes one.
-        inspects_response: Even a plain response head must be parsed.
+        inspects_response: Even a plain response head needs `response_head`.
         is_check: The request is a health check. Checks are frequent, and would distort the metrics.
         started: When the request was dispatched, in monotonic seconds.
         tried_at: When the current try started. A server isn't blamed for earlier waits.
@@ -309,7 +310,7 @@ class UpstreamRequest:
         self.phase = WAITING
         self.deadline = self.pool.try_deadline  # type: ignore[union-attr]  # set by `try_server`
         if self.spooled is not None:
-            # The server may answer before it has read the body, which the plain path doesn't expect.
+            # The server may answer before it has read the body, so the connection may have to close.
             self.inspects_response = True
             self.is_paced = True
             upstream.send(self, self.message, may_wait=False)
@@ -464,7 +465,7 @@ class UpstreamRequest:
         self.is_paced = True
 
     def became_last(self) -> None:
-        """Add `Connection: close` to the response. Its head must be parsed for that."""
+        """Add `Connection: close` to the response."""
         self.writer.close_after_response()
         self.inspects_response = True
 
@@ -667,11 +668,11 @@ class UpstreamRequest:
         if self.retries is not None:
             self.retries.answered()
 
-    def error_received(self, data: bytes, head: ResponseHead) -> None:
+    def error_received(self, head: ResponseHead) -> None:
         """Evaluate a status above 400: the server has failed, or may begin a connection login."""
         if head.status >= 500:
             self.count_failure(str(head.status))
-        elif head.status == 401 and is_connection_challenge(data, 0, head.end):
+        elif head.status == 401 and is_connection_challenge(head.data, 0, head.end):
             self.login_began()
 
     def take_load_report(self, value: bytes) -> None:
@@ -1079,9 +1080,9 @@ class UpstreamRequest:
     @property
     def is_answered(self) -> bool:
         """Whether it is too late for an error response. The result is also right after an exception."""
-        # A plain response is written as a whole, without the phase STREAMING.
-        upstream = self.upstream
-        is_written_whole = self.phase == WAITING and upstream is not None and upstream.phase == FREE
+        # A response that arrives at once is written as a whole, without the phase STREAMING.
+        is_released = self.upstream is not None and self.upstream.phase in (FREE, DISCONNECTED)
+        is_written_whole = self.phase == WAITING and is_released
         # A request that has yet to be dispatched is READY, too, but still has its message.
         has_ended = self.phase == READY and not self.message
         return self.phase == STREAMING or is_written_whole or has_ended

@@ -10,7 +10,8 @@ from gslb.edge.frontdoor.modes import (
     is_forwarded,
     survives_redirect,
 )
-from gslb.http.request_head import PLAIN_REQUEST
+from gslb.errors import HttpError
+from gslb.http.request_head import parse_request
 
 LINES = [
     "Accept: */*",
@@ -45,6 +46,13 @@ def head(*lines, method="GET", target="/a"):
     return "\r\n".join((f"{method} {target} HTTP/1.1", *lines, "", "")).encode()
 
 
+def is_plain(data):
+    try:
+        return parse_request(data).is_plain
+    except HttpError:
+        return False
+
+
 @given(
     st.sampled_from(["GET", "HEAD", "POST", "GETS"]),
     *[st.lists(st.sampled_from(LINES), max_size=3)] * 2,
@@ -67,8 +75,9 @@ def test_the_hot_path_takes_exactly_the_plain_requests_that_auto_redirects(metho
     is_form = method == "POST" and not stays and "sec-fetch-mode" in dict(fields)
     with_body = data + b"\nUpgrade: in the body"
     assert is_forwarded("auto", method.encode(), with_body, len(data)) != (is_page or is_form)
-    plain = PLAIN_REQUEST(data)
-    assert bool(PLAIN_NAVIGATION(data)) == (is_page and plain is not None and plain[4] is None)
+    assert bool(PLAIN_NAVIGATION(data)) == (
+        is_page and is_plain(data) and "content-length" not in dict(fields)
+    )
 
 
 @pytest.mark.parametrize(
@@ -132,9 +141,7 @@ def test_a_presigned_or_marked_url_is_never_redirected(target):
 )
 def test_the_hot_path_and_the_parser_agree_about_every_query(parts):
     data = head("Host: a", target="/" + "".join(parts))
-    is_redirected = PLAIN_REQUEST(data) is not None and not is_forwarded(
-        "auto", b"GET", data, len(data)
-    )
+    is_redirected = is_plain(data) and not is_forwarded("auto", b"GET", data, len(data))
     assert bool(PLAIN_NAVIGATION(data)) == is_redirected
 
 

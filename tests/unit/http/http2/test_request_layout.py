@@ -3,17 +3,16 @@
 import pytest
 
 from gslb.http.http2.request_layout import write_request
-from gslb.http.request_head import PLAIN_REQUEST
+from gslb.http.request_head import parse_request
 
 START = {b":method": b"GET", b":scheme": b"https", b":authority": b"a.test", b":path": b"/a?b"}
 
 
 def test_cookies_are_joined_and_the_authority_replaces_host():
     fields = (b"cookie", b"a=1"), (b"x%b", b"%s"), (b"host", b"other"), (b"cookie", b"b=2")
-    assert write_request([*START.items(), *fields]) == (
+    assert write_request([*START.items(), *fields])[:2] == (
         b"GET /a?b HTTP/1.1\r\nHost: a.test\r\nx%b: %s\r\ncookie: a=1; b=2\r\n\r\n",
         b"a.test",
-        (b"GET", b"/a?b", b"a.test", b""),
     )
 
 
@@ -25,9 +24,8 @@ def test_every_byte_is_judged_as_over_http_1(name):
     for byte in (bytes([code]) for code in range(256)):
         for change in ({name: value + byte}, {name: byte + value}, {b"a" + byte + b"(": b"1"}):
             head, _, plain = write_request([*(START | change).items()])
-            match = PLAIN_REQUEST(head)
             assert (head == b"") == (byte == b"\n")
-            assert plain is None or (match.groups(b""), match.end()) == (plain, len(head))
+            assert plain is None or vars(parse_request(head)) == vars(plain)
 
 
 @pytest.mark.parametrize(

@@ -21,13 +21,6 @@ class Http2Upstream(ReportingUpstream):
     __slots__ = ()
     transport: ResponseStream
 
-    def data_received(self, data: bytes) -> None:
-        if self.transport.is_grpc:
-            with self._contained(self.request):
-                self._receive_slow_path(data)
-        else:
-            super().data_received(data)
-
     def _forward_head(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
         """Retry a gRPC call that has failed without a message, by its equivalent HTTP status."""
         status = None if head.length else self.transport.grpc_status
@@ -37,7 +30,7 @@ class Http2Upstream(ReportingUpstream):
             request.call_timed_out()
         super()._forward_head(request, data, head)
 
-    def _finish_response(self, request: ResponseReceiver, extra: bool) -> None:
+    def _finish_response(self, request: ResponseReceiver, reusable: bool) -> None:
         status = self.transport.grpc_status
         if outcome := grpc.http_status(status):
             status_line = b"HTTP/1.1 %d" % outcome
@@ -45,7 +38,7 @@ class Http2Upstream(ReportingUpstream):
             is_late = has_failed and not is_server_failure(self.status_line)
             self.status_line = status_line
             request.call_ended(outcome, has_failed_late=is_late)
-        super()._finish_response(request, extra)
+        super()._finish_response(request, reusable)
 
     @property
     def owns_socket(self) -> bool:
