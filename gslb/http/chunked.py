@@ -111,10 +111,12 @@ _AUTHENTICATION = spellings(
     b"proxy-authenticate",
     b"proxy-authentication-info",
 )
-_IS_FORBIDDEN = re.compile(
-    b"|".join((*_FRAMING, *_ROUTING, rb"x[-_.]forwarded[-_.].*", *_AUTHENTICATION, CLIENT_CERT)),
+_FORBIDDEN_LINE = re.compile(
+    rb"\r\n(?:%b|x[-_.]forwarded[-_.][^:]*):[^\r]*+"
+    % b"|".join((*_FRAMING, *_ROUTING, *_AUTHENTICATION, CLIENT_CERT)),
     re.IGNORECASE,
-).fullmatch
+)
+_LAST_CHUNK = b"0\r\n\r\n"  # without trailers
 
 
 class _State(Enum):
@@ -126,16 +128,19 @@ class _State(Enum):
     TRAILERS = auto()
 
 
+# It takes much longer to look up the member of an Enum.
+_SIZE, _PAYLOAD, _LINE_END, _IN_TRAILERS = _State
+
+
 def _skip_chunks(data: bytes, offset: int, steps: int) -> tuple[int, int]:
-    """Skip the complete chunks without extensions that begin at `offset`.
+    """Skip the complete chunks without extensions that begin at `offset`, except the last one.
 
     Returns:
         The offset after them, and the number of steps that are left.
     """
-    while steps and (line := _PLAIN_SIZE_LINE(data, offset)) is not None:
-        size = int(line[1], 16)
+    while steps and (line := _PLAIN_SIZE_LINE(data, offset)) and (size := int(line[1], 16)):
         chunk_end = line.end() + size
-        if not size or not data.startswith(b"\r\n", chunk_end):
+        if not data.startswith(b"\r\n", chunk_end):
             break
 
         # A small chunk is often followed by more, so skip the whole run with one match.
@@ -158,7 +163,6 @@ class ChunkedBody:
     Attributes:
         done: Whether the last byte has been parsed.
         is_clean: Whether the server has followed the specification so far.
-        trailers: The lines of the allowed trailers, once the body is done.
     """
 
     __slots__ = (
@@ -170,13 +174,12 @@ class ChunkedBody:
         "_state",
         "done",
         "is_clean",
-        "trailers",
     )
 
     def __init__(self, blame: str, payload_only: bool = False) -> None:
         self._blame = blame
         self._payload_only = payload_only
-        self._state = _State.SIZE
+        self._state = _SIZE
 
         # This counts the small chunks with extensions.
         self._extended_chunks = 0
@@ -187,7 +190,6 @@ class ChunkedBody:
 
         self.done = False
         self.is_clean = True
-        self.trailers = b""
 
     def feed(self, data: bytes) -> tuple[list[bytes | memoryview], int]:
         """Parse received bytes.
@@ -214,39 +216,41 @@ class ChunkedBody:
 
         # The bytes from `forward_from` to `offset` are forwarded unchanged, as a single piece.
         # Setting it to `end` forwards nothing, which is how the framing is dropped.
-        forward_from = 0 if self._state is _State.PAYLOAD or not self._payload_only else end
+        forward_from = 0 if not self._payload_only or self._state is _PAYLOAD else end
 
         steps = STEPS_MAX
         while steps > 0 and offset < end and not (self.done or self._pending):
             steps -= 1
-            if self._state is _State.PAYLOAD:
-                step = min(self._chunk_remaining, end - offset)
-                offset += step
-                self._chunk_remaining -= step
-                if self._chunk_remaining == 0:
-                    self._state = _State.LINE_END
-                    if self._payload_only:
-                        pieces.append(view[forward_from:offset])
-                        forward_from = end
-            elif self._state is _State.LINE_END:
-                if data.startswith(b"\r\n", offset):
-                    offset += 2
-                    self._state = _State.SIZE
-                else:
-                    offset, forward_from = self._end_chunk(data, offset, forward_from, pieces)
-            elif self._state is _State.TRAILERS:
-                offset = self._end_with_trailers(data, offset, pending_bytes, pieces)
-                forward_from = offset
-            else:
-                # A size line comes next. Chunks that need no changes are skipped in bulk.
+            if self._state is _SIZE:
+                # Chunks that need no changes are skipped in bulk.
                 if not self._payload_only:
                     offset, steps = _skip_chunks(data, offset, steps)
+                if data.startswith(b"0\r\n", offset):
+                    pieces.append(view[forward_from:offset])
+                    offset = forward_from = self._end_with_trailers(data, offset + 3, 0, pieces)
+                    break
                 if offset < end:
                     piece_count = len(pieces)
                     offset, forward_from = self._begin_chunk(data, offset, forward_from, pieces)
                     steps -= PIECE_STEPS * (len(pieces) - piece_count)
+            elif self._state is _PAYLOAD:
+                step = min(self._chunk_remaining, end - offset)
+                offset += step
+                self._chunk_remaining -= step
+                if self._chunk_remaining == 0:
+                    self._state = _LINE_END
+                    if self._payload_only:
+                        pieces.append(view[forward_from:offset])
+                        forward_from = end
+            elif self._state is _IN_TRAILERS:
+                offset = forward_from = self._end_with_trailers(data, offset, pending_bytes, pieces)
+            elif data.startswith(b"\r\n", offset):
+                offset += 2
+                self._state = _SIZE
+            else:
+                offset, forward_from = self._end_chunk(data, offset, forward_from, pieces)
 
-        if forward_from < offset and self._state is not _State.TRAILERS:
+        if forward_from < offset and self._state is not _IN_TRAILERS:
             pieces.append(view[forward_from:offset])
 
         # Bytes that were kept for the next call count as consumed in this call, and not again.
@@ -286,7 +290,7 @@ class ChunkedBody:
         chunk_end = payload_start + size
         if not size or not data.startswith(b"\r\n", chunk_end):
             self._chunk_remaining = size
-            self._state = _State.PAYLOAD if size else _State.TRAILERS
+            self._state = _PAYLOAD if size else _IN_TRAILERS
             return payload_start, forward_from
 
         if self._payload_only:
@@ -315,7 +319,7 @@ class ChunkedBody:
             raise self._error("a chunk does not end with CRLF")
 
         # Replace the bare LF with a CRLF in the output.
-        self._state = _State.SIZE
+        self._state = _SIZE
         self.is_clean = False
         if self._payload_only:
             return offset + 1, forward_from
@@ -342,6 +346,7 @@ class ChunkedBody:
         An earlier call has searched the first `scanned` bytes of `data` for their end. Returns the
         new position.
         """
+        self._state = _IN_TRAILERS
         terminator = _NO_TRAILERS(data, offset) or _TRAILERS_END(data, max(offset, scanned - 2))
         end = terminator.end() if terminator is not None else len(data)
         trailers = data[offset:end]
@@ -351,20 +356,20 @@ class ChunkedBody:
             self._pending = trailers
             return end
 
-        if _TRAILERS(trailers) is None:
-            if self._blame == "client":
-                raise self._error("a trailer field is malformed")
+        if trailers == b"\r\n":
+            last_chunk = _LAST_CHUNK
+        elif _TRAILERS(trailers):
+            last_chunk = _FORBIDDEN_LINE.sub(b"", b"0\r\n" + trailers)
+        elif self._blame == "client":
+            raise self._error("a trailer field is malformed")
+        else:
             # Drop a server's malformed trailers. Clients can do without them (RFC 9110 §6.5.1).
-            trailers = b""
+            last_chunk = _LAST_CHUNK
             self.is_clean = False
 
         self.done = True
-        lines = (line for line in trailers.split(b"\r\n") if line)
-        self.trailers = b"".join(
-            line + b"\r\n" for line in lines if not _IS_FORBIDDEN(line.partition(b":")[0])
-        )
         if not self._payload_only:
-            pieces.append(b"0\r\n" + self.trailers + b"\r\n")
+            pieces.append(last_chunk)
         return end
 
     def _error(self, message: str) -> HttpError:
@@ -404,48 +409,49 @@ def _one_small_chunk() -> re.Pattern[bytes]:
 class ChunkDecoder:
     """Removes the framing from what `ChunkedBody` forwards.
 
-    That is valid, never ends within a line, and has the last chunk and the trailers in one part.
-    `ChunkedBody` can remove the framing, too, but takes ten times as long for tiny chunks.
+    That is valid, so nothing is checked again. `ChunkedBody` can remove the framing, too, but takes
+    ten times as long for tiny chunks.
 
     Attributes:
         size_bytes: The size of all chunks that have begun so far.
+        rest: What follows these chunks: the start of a size line, or the last chunk and its trailers.
     """
 
-    __slots__ = ("_chunk_remaining", "_last_chunk", "size_bytes")
+    __slots__ = ("_chunk_remaining", "rest", "size_bytes")
 
     def __init__(self) -> None:
         self.size_bytes = 0
         # This many bytes of the current chunk are still to come, including its CRLF.
         self._chunk_remaining = 0
-        self._last_chunk = b""  # with the trailers
+        self.rest = b""
 
     def feed(self, data: bytes) -> list[bytes | memoryview]:
-        """Return the payload of the next part."""
+        """Return the payload of the next part, which may end anywhere."""
+        data = self.rest + data
         view = memoryview(data)
         offset = self._chunk_remaining
-        payload: list[bytes | memoryview] = [view[: max(0, offset - 2)]]
+        payload: list[bytes | memoryview] = [view[: offset - 2]] if offset > 2 else []
         while (line := _PLAIN_SIZE_LINE(data, offset)) and (size := int(line[1], 16)):
-            run = _SMALL_CHUNKS(data, offset) if size <= SMALL_BYTES_MAX else None
-            if run is None:
-                payload.append(view[line.end() : line.end() + size])
+            # After the first chunk, split a run of small ones with one call: see _SMALL_CHUNKS.
+            if payload and size <= SMALL_BYTES_MAX and (run := _SMALL_CHUNKS(data, offset)):
+                chunks = _one_small_chunk().findall(data, offset, run.end())
+                payload.append(b"".join([chunk[chunk.index(_LF) + 1 : -2] for chunk in chunks]))
+                self.size_bytes += len(payload[-1])
+                offset = run.end()
+            else:
+                start = line.end()
+                payload.append(view[start : start + size])
                 self.size_bytes += size
-                offset = line.end() + size + 2
-                continue
+                offset = start + size + 2
 
-            # Split a run of small chunks with one call: see _SMALL_CHUNKS.
-            chunks = _one_small_chunk().findall(data, offset, run.end())
-            payload.append(b"".join([chunk[chunk.index(_LF) + 1 : -2] for chunk in chunks]))
-            self.size_bytes += len(payload[-1])
-            offset = run.end()
-
-        self._chunk_remaining = max(0, offset - len(data))
-        self._last_chunk += data[offset:]
+        self._chunk_remaining = offset - len(data) if offset > len(data) else 0
+        self.rest = data[offset:]
         return payload
 
     @property
     def needs_chunks(self) -> bool:
         """Whether the body is incomplete, or has trailers, which only chunks can carry."""
-        return self._last_chunk != b"0\r\n\r\n"
+        return self.rest != _LAST_CHUNK
 
     def framing(self) -> tuple[bytes, bytes]:
         """Return what precedes and what follows the payload so far, to make one chunk of it.
@@ -454,8 +460,8 @@ class ChunkDecoder:
         follow unchanged.
         """
         if not self.size_bytes:
-            return b"", self._last_chunk
-        after = b"" if self._chunk_remaining else b"\r\n" + self._last_chunk
+            return b"", self.rest
+        after = b"" if self._chunk_remaining else b"\r\n" + self.rest
         return b"%x\r\n" % self.size_bytes, after
 
 

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from typing import Any, Protocol
 
 from gslb.common.tasks import Contained
-from gslb.http.chunked import ChunkedBody
+from gslb.http.chunked import ChunkDecoder
 from gslb.http.http2.codec import Http2Codec
 from gslb.http.http2.frames import CANCEL, PROTOCOL_ERROR
 from gslb.http.http2.messages import Fields, read_fields, write_head, write_lines
@@ -100,7 +100,7 @@ class StreamTransport(asyncio.Transport, ABC):
         # These describe the outgoing message. `_left` is the rest of its body, like `_expected`. It
         # is 0 if a head comes next.
         self._left = 0
-        self._body: ChunkedBody | None = None
+        self._body: ChunkDecoder | None = None
         self._is_sent = False  # completely passed to the codec
 
         connection.transports.add(self)
@@ -244,7 +244,7 @@ class StreamTransport(asyncio.Transport, ABC):
     def _begin_body(self, length: int) -> None:
         self._left = length
         if length == CHUNKED:
-            self._body = ChunkedBody("server", payload_only=True)
+            self._body = ChunkDecoder()
         elif not length:
             self._end_writing()
 
@@ -255,15 +255,9 @@ class StreamTransport(asyncio.Transport, ABC):
         trailers = b""
 
         if body is not None:
-            payload: list[bytes | memoryview] = []
-            # Each call of `feed` does only a limited amount of work.
-            while data and not body.done:
-                pieces, used = body.feed(data)
-                payload += pieces
-                data = data[used:]
-            data = b"".join(payload)
-            done = body.done
-            trailers = body.trailers
+            data = b"".join(body.feed(data))
+            if done := body.rest.endswith(b"\r\n\r\n"):
+                trailers = body.rest[3:-2]
         elif self._left != UNTIL_CLOSE:
             self._left -= len(data)
             done = not self._left
