@@ -551,6 +551,8 @@ class PoolState:
         """Whether the server is at max_connections or overloaded, or its breaker is open."""
         if server_id in self._full_servers or server_id in self._suspended:
             return True
+        if not self.has_slots:
+            return False
         server = self._servers_by_id.get(server_id)
         return server is not None and server.max_connections > 0 and self._is_full(server)
 

@@ -27,6 +27,7 @@ HOPS_MAX = 32  # addresses that are read, from the right
 ADDRESS_CHARS_MAX = 128  # with brackets, a zone and a port
 PAIRS_MAX = 256  # pairs in one Forwarded field
 NOBODY: Address = ipaddress.IPv4Address(0)  # a peer without an address, as on a Unix socket
+_IPV4_MAPPED = bytes(10) + b"\xff\xff"
 # RFC 7239 §4: an optional pair, and its delimiter. A quoted string may contain delimiters.
 _match_pair = re.compile(
     rb"[ \t]*+(?:([^\s;,=\"]++)=(?:([^\s;,=\"]++)|\"((?:[^\"\\]++|\\.)*)\"))?[ \t]*+(?:([;,])|\Z)"
@@ -46,36 +47,43 @@ def parse_address(text: str) -> Address | None:
 # Each connection and each HTTP/2 stream needs its peer's address several times.
 @lru_cache(maxsize=4_096)
 def _parse_address(text: str) -> Address | None:
+    packed = packed_address(text)
+    if packed is None:
+        return None
+    return (ipaddress.IPv4Address if len(packed) == 4 else ipaddress.IPv6Address)(packed)
+
+
+def packed_address(text: str) -> bytes | None:
+    """Like `parse_address`, but return the 4 or 16 bytes, which takes less time."""
     if ":" in text and (match := _match_with_port(text)):
         text = match[1] or match[2] or ""
     text = text.partition("%")[0]
     # The C library is as strict as `ipaddress`, and takes a tenth of its time.
     try:
-        if ":" not in text:
-            return ipaddress.IPv4Address(int.from_bytes(socket.inet_pton(socket.AF_INET, text)))
-        address = ipaddress.IPv6Address(socket.inet_pton(socket.AF_INET6, text))
+        packed = socket.inet_pton(socket.AF_INET6 if ":" in text else socket.AF_INET, text)
     except (OSError, ValueError):
         return None
-    return address.ipv4_mapped or address
+    return packed.removeprefix(_IPV4_MAPPED)
 
 
 def address_text(address: Address) -> bytes:
     """Return the same as `str`, in a fraction of its time."""
-    if address.version == 4:
-        return socket.inet_ntoa(address.packed).encode()
-    text = socket.inet_ntop(socket.AF_INET6, address.packed)
+    packed = address.packed
+    if len(packed) == 4:
+        return b"%d.%d.%d.%d" % tuple(packed)
+    text = socket.inet_ntop(socket.AF_INET6, packed)
     return (str(address) if "." in text else text).encode()  # it writes ::102:304 as ::1.2.3.4
 
 
 def client_of(address: Address) -> bytes:
     """Identify a client for limits: by its IPv4 address, or by its whole IPv6 /64."""
-    return address.packed if address.version == 4 else address.packed[:8]
+    return address.packed[:8]
 
 
 @lru_cache(maxsize=4_096)
 def client_key(address: bytes) -> bytes:
     """Like `client_of`, for an address as text."""
-    return client_of(parse_address(address.decode("ascii", "replace")) or NOBODY)
+    return (packed_address(address.decode("ascii", "replace")) or NOBODY.packed)[:8]
 
 
 def parse_networks(texts: Iterable[str]) -> Networks:

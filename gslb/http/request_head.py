@@ -195,6 +195,7 @@ class RequestHead:
         special_lines: The same.
     """
 
+    length = 0
     minor = 1
     close = False
     continues = False
@@ -215,8 +216,9 @@ class RequestHead:
         self.method = method
         self.target = target
         self.host = host.lower()
-        self.length = int(length) if length else 0
         self.end = end
+        if length:
+            self.length = int(length)
 
     def read_specials(
         self,
@@ -311,6 +313,10 @@ def _is_forwardable(name: bytes, value: bytes, line: bytes) -> bool:
     return name in (b"host", b"content-length", b"authorization")
 
 
+# The groups of `RequestParser._match_start`. _ABSOLUTE_FORM is empty, and _MINOR is never 1.
+_VERB, _ABSOLUTE_FORM, _URI, _MINOR, _HOST, _LENGTH, _KEEP_ALIVE, _NOTHING_LEFT = range(1, 9)
+
+
 class RequestParser:
     """Parses request heads. Compiling one takes milliseconds, so get it from `request_parser`.
 
@@ -326,13 +332,11 @@ class RequestParser:
         extra = spellings(extra_special + b":") if extra_special else ()
         ordinary = ordinary_field(*REQUEST_SPECIAL, _CONNECTION_LOGIN, *extra)
 
-        # This matches a valid request line, and the lines up to the first that needs Python. The
-        # groups are the method, a mark for an absolute target, the target, the minor version unless
-        # it is 1, Host, Content-Length, KEEP_ALIVE, and the empty line if it comes next. Since the
-        # match can end anywhere, it never backtracks.
+        # This matches a valid request line, and the lines up to the first that needs Python. If there
+        # is none, it matches the empty line, too. Since it can end anywhere, it never backtracks.
         self._match_start = re.compile(
             rb"%b (?=[^ ]{1,%d}+ )(?:(?=/)|())(%b) HTTP/1\.(?:1|([0-9]))\r\n"
-            rb"(?:%b|(?(2)(?!))(?(5)(?!))%b|%b|(?(7)(?!))(%b)){0,%d}(\r\n)?"
+            rb"(?:%b|(?(2)(?!))(?(5)(?!))%b|%b|(?(7)(?!))(%b)){0,%d}(?(5)(?(4)|(\r\n)?))"
             % (
                 _ALLOWED_METHOD,
                 head_bytes_max // TARGET_SHARE,
@@ -375,30 +379,35 @@ class RequestParser:
             self._raise_unless_incomplete(data, scanned)
             return None
 
-        method, _, target, minor, host, length, keep_alive, empty_line = match.groups(b"")
-        head = RequestHead(method, target, host, length, match.end())
-        if minor or not (host and empty_line):
-            start = head.end - len(empty_line)
-            head.end = end = data.find(b"\r\n\r\n", start - 2, self.head_bytes_max) + 4
-            lines = self._find_specials(data, start, end - 2)
-            if end < start or (lines and not lines[-1][0]) or self._has_too_many_fields(data, end):
-                self._raise_unless_incomplete(data, scanned)
-                return None
+        head = RequestHead(
+            match[_VERB], match[_URI], match[_HOST] or b"", match[_LENGTH], match.end()
+        )
+        if match[_NOTHING_LEFT] is not None or self._read_rest(data, match, head, scheme):
+            return head
+        self._raise_unless_incomplete(data, scanned)
+        return None
 
-            first_lines = data[data.index(b"\n") : start]
-            if keep_alive:
-                first_lines = first_lines.replace(b"\n" + keep_alive, b"\n")
-            head.read_specials(
-                first_lines[1:],
-                lines,
-                has_length=bool(length),
-                minor=int(minor or 1),
-                scheme=scheme,
-            )
-        return head
+    def _read_rest(
+        self, data: bytes, match: re.Match[bytes], head: RequestHead, scheme: bytes
+    ) -> bool:
+        """Continue where `match` has ended. Return False if the rest is incomplete or malformed."""
+        start = head.end
+        head.end = end = data.find(b"\r\n\r\n", start - 2, self.head_bytes_max) + 4
+        lines = self._find_specials(data, start, end - 2)
+        if end < start or (lines and not lines[-1][0]):
+            return False
+        if data.count(b"\n", 0, end) > self._fields_max + 2:
+            return False
 
-    def _has_too_many_fields(self, data: bytes, end: int) -> bool:
-        return data.count(b"\n", 0, end) > self._fields_max + 2
+        first_lines = data[data.index(b"\n") : start]
+        if keep_alive := match[_KEEP_ALIVE]:
+            first_lines = first_lines.replace(b"\n" + keep_alive, b"\n")
+        minor = int(match[_MINOR] or 1)
+        has_length = match[_LENGTH] is not None
+        head.read_specials(
+            first_lines[1:], lines, has_length=has_length, minor=minor, scheme=scheme
+        )
+        return True
 
     def _raise_unless_incomplete(self, data: bytes, scanned: int) -> None:
         """Find out why the expressions don't match a head."""

@@ -261,8 +261,10 @@ class WriteBatch:
         """Write all messages that wait."""
         while self._messages:  # after an error, go on with the others
             with Contained("a write of the batch"):
-                for transport in tuple(self._messages):
-                    self.flush(transport)
+                take = self._messages.pop
+                for transport in tuple(self._messages):  # this is `flush`, without a call for each
+                    if (data := take(transport, None)) and not transport.is_closing():
+                        transport.write(data)
 
 
 class Scheduler:

@@ -9,20 +9,21 @@ from __future__ import annotations
 from gslb.balancer.proxy.exchange import SWITCHING_PROTOCOLS, HttpExchange
 from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.common.metrics import CLIENT_CLOSED
-from gslb.http.access_lines import Details
+from gslb.common.request_logs.request_log import RequestLog
+from gslb.http.access_lines import AccessLines, AccessRecord, Details
 from gslb.model import Server
 
 
 def log_response(
-    exchange: HttpExchange, status_line: bytes, seconds: float, server: Server | None
+    log: RequestLog[AccessLines, AccessRecord],
+    exchange: HttpExchange,
+    status_line: bytes,
+    seconds: float,
+    server: Server | None,
 ) -> None:
     """Log a request that got a complete response from a server."""
     request = exchange.request
-    runtime = request.runtime
-    log = runtime.access_log
-    if log is None or exchange.is_signed_check:
-        return
-    if log.share < 1.0 and runtime.random() >= log.share:
+    if exchange.is_signed_check or (log.share < 1.0 and request.runtime.random() >= log.share):
         return
 
     number_or_details: int | Details = request.number
@@ -41,7 +42,7 @@ def log_response(
         number_or_details = details
 
     record = (
-        runtime.epoch_s + request.started + seconds,
+        request.runtime.epoch_s + request.started + seconds,
         number_or_details,
         exchange.address,
         request.method,

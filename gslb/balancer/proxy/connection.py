@@ -39,7 +39,7 @@ from gslb.http.listeners.http_server import (
 from gslb.http.own_responses import ERRORS
 from gslb.http.probe_token import has_token
 from gslb.http.region_hop import FIELD as HOP_FIELD
-from gslb.http.request_head import CHUNKED, RequestHead
+from gslb.http.request_head import CHUNKED, NO_SPECIALS, RequestHead
 from gslb.http.scheduler import LARGE_READ_BYTES, OVERLOADED_S
 from gslb.http.socket_reader import LONG_READ_BYTES, SLOW_SINK, unacknowledged_bytes
 from gslb.model import BuiltinLimit
@@ -147,32 +147,26 @@ class Connection(ClientSide):
     def _accept(self, data: bytes, head: RequestHead) -> None:
         """Start the body of a valid head, build the message to forward, and dispatch it."""
         request = self.request
-        handler = self.handler
-        self.runtime.number = number = self.runtime.number + 1
+        runtime = self.runtime
+        runtime.number = number = runtime.number + 1
         if head.host != self._host:
             self._set_host(head.host)
-        request.begin(number, head.method, self._host_name, body_left=head.length)
 
+        # Replace the empty line that ends the head with the forwarding fields. The last of them is
+        # the request id, which the request's number completes.
         end = head.end
+        message = b"%b%b%x\r\n\r\n" % (data[: end - 2], self._suffix, number)
+        request.begin(number, head.method, self._host_name, message, head.length)
         body = self._take_body(data[end:]) if head.length or end < len(data) else b""
-        handler.head_received(head.target, data[:end])
+
         self.phase = BUSY
-        if head.is_login:
-            request.login_began()
-
-        # Replace the empty line that ends the head with the forwarding fields.
-        if head.is_plain:
-            request.edited(b"%b%b%x\r\n\r\n%b" % (data[: end - 2], self._suffix, number, body))
-        elif not self._edit_head(head, body):
+        self.handler.head_received(head.target, data[:end])
+        if (body or head.specials is not NO_SPECIALS) and not self._edit_message(head, body):
             return
-
         if request.body_left:
-            handler.dispatch_unfinished(continues=head.continues)
-            return
-        # If a chunked body is already complete, its length is known and it needs no chunks.
-        if head.length == CHUNKED:
-            remove_chunking(request)
-        handler.dispatch()
+            self.handler.dispatch_unfinished(continues=head.continues)
+        else:
+            self.handler.dispatch()
 
     def _set_host(self, host: bytes) -> None:
         """Build the suffix for a host that differs from that of the last request."""
@@ -192,22 +186,32 @@ class Connection(ClientSide):
             self._keep_rest(rest)
         return b"".join(pieces)
 
-    def _edit_head(self, head: RequestHead, body: bytes) -> bool:
-        """Build the message for a head that isn't plain. Return False if the request is refused."""
+    def _edit_message(self, head: RequestHead, body: bytes) -> bool:
+        """Act on the special fields of a head, and add `body`. Return False if it is refused."""
+        request = self.request
         handler = self.handler
-        exchange = handler.exchange
-        host = self._host_name.encode()
-        self.writer.request_parsed(head)
-        exchange.specials_found(head)
+        message = request.message
+        if head.is_login:
+            request.login_began()
 
-        names_client = self.peer.trusted or HOP_FIELD in head.specials
-        if names_client:
-            ending = handler.identify_client(head, host)
-        else:
-            ending = b"%b%x\r\n\r\n" % (self._suffix, self.request.number)
-        lines = request_lines(head, exchange.hop or self.peer, host, exchange.upgrade)
-        self.request.edited(b"".join((lines, ending, body)))
+        names_client = False
+        if not head.is_plain:
+            exchange = handler.exchange
+            host = self._host_name.encode()
+            self.writer.request_parsed(head)
+            exchange.specials_found(head)
+            names_client = self.peer.trusted or HOP_FIELD in head.specials
+            ending = (
+                handler.identify_client(head, host) if names_client else message[head.end - 2 :]
+            )
+            message = (
+                request_lines(head, exchange.hop or self.peer, host, exchange.upgrade) + ending
+            )
+        request.edited(message + body)
 
+        # If a chunked body is already complete, its length is known and it needs no chunks.
+        if head.length == CHUNKED and not request.body_left:
+            remove_chunking(request)
         if names_client and (reason := self._refusal_of_forwarded()):
             handler.shed(reason)
             return False

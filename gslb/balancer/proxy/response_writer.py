@@ -95,8 +95,7 @@ class ResponseWriter:
 
     def whole(self, head: bytes, body: bytes) -> None:
         """Write a head, and the whole body that its Content-Length announces."""
-        size = len(head) + len(body)
-        self.sent_bytes = size
+        self.sent_bytes = size = len(head) + len(body)
         self.runtime.sent += size
         if self._write_to_stream is None:
             self._write_soon(head + body)

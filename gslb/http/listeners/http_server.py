@@ -269,18 +269,18 @@ class HttpConnection(asyncio.Protocol, ABC):
 
     def _parse(self, data: bytes, scanned: int = 0) -> None:
         """Handle the head at the start of `data`, or buffer it while it is incomplete."""
+        head = None
         try:
             head = self.runtime.parser.parse(data, scanned, self._target_scheme)
+            if head is None:
+                self._handle_unparsed(data, scanned, None)
+            else:
+                self._accept(data, head)
         except HttpError as error:
-            self._handle_unparsed(data, scanned, error)
-            return
-        if head is None:
-            self._handle_unparsed(data, scanned, None)
-            return
-        try:
-            self._accept(data, head)
-        except HttpError as error:
-            self._refuse(error, data)
+            if head is None:
+                self._handle_unparsed(data, scanned, error)
+            else:
+                self._refuse(error, data)
 
     def _handle_unparsed(self, data: bytes, scanned: int, error: HttpError | None) -> None:
         """Handle data that doesn't begin with a complete, valid head."""

@@ -114,10 +114,12 @@ def test_begin_resets_all_that_belongs_to_one_request():
         "writer",
         "private",
         "attempt",
+        "is_check",
     }
     bound_methods = {"fail", "response_head", "send_head"}
     of_a_try = {"_connecting", "deadline", "phase", "server", "started", "tried_at", "upstream"}
-    released_at_the_end = {"spooled"}
+    of_a_try |= {"connected_at", "inspects_response", "key"}
+    released_at_the_end = {"deadlines", "spooled"}
     own = (
         set(UpstreamRequest.__slots__)
         - released_at_the_end

@@ -782,23 +782,24 @@ class Upstream(SocketReader, asyncio.Protocol):
             if request is None:
                 # No request expects this data. It must not become the response to the next one.
                 self.abort()
+            elif self.phase == REQUEST_SENT:
+                head = parse_response(data)
+                if head is None or head.status < 200:
+                    self._await_final_head(request, data)
+                else:
+                    self._forward_head(request, head.data, head)
             elif self.phase == READING_BODY:
                 self._forward_body(request, data)
-            elif self.phase == INTERCEPTED:
-                self._intercepted.body += data  # it was on its way when reading was paused
+            elif self.phase == READING_HEAD:
+                self._await_final_head(request, data)
             else:
-                try:
-                    head = parse_response(data) if self.phase == REQUEST_SENT else None
-                    if head is None or head.status < 200:
-                        self._await_final_head(request, data)
-                    else:
-                        self._forward_head(request, head.data, head)
-                except HttpError as error:
-                    self.abort()
-                    request.upstream_failed(error)
-        except Exception:
+                self._intercepted.body += data  # it was on its way when reading was paused
+        except Exception as error:
             with self._contained(request):
-                raise
+                if not isinstance(error, HttpError) or request is None:
+                    raise
+                self.abort()
+                request.upstream_failed(error)
 
     def _await_final_head(self, request: ResponseReceiver, data: bytes) -> None:
         """Collect a head that comes in parts, and forward the interim responses before the final one."""
@@ -827,6 +828,7 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     def _forward_head(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
         """Forward a final head, and the part of the body that follows it in `data`."""
+        body = data[head.end :]
         if (
             head.is_plain
             and not (request.inspects_response or request.body_left)
@@ -834,27 +836,28 @@ class Upstream(SocketReader, asyncio.Protocol):
         ):
             framed: bytes | None = data[: head.end]
             length = head.length
+            is_whole = len(body) == length
         else:
             if head.status == MISDIRECTED and request.passes_on_region_error():
                 head = parse_response(restored_error(data, head.end)) or head
-                data = head.data
+                data, body = head.data, head.data[head.end :]
             if head.status > 400 and self._is_retried(request, head):
                 return
             length = head.body_length(request.method == b"HEAD")
-            framed = self._adapt_head(request, head, length)
-            if framed is None:
+            if (framed := self._adapt_head(request, head, length)) is None:
                 return
+            needs_ending = not self.reusable or request.has_unsent_body or request.writer.compresses
+            is_whole = len(body) == length and not needs_ending
 
         self.status_line = data[:STATUS_END]
-        body = data[head.end :]
-        if len(body) != length or request.writer.compresses:
+        if is_whole:
+            if length > LARGE_READ_BYTES:
+                request.runtime.turn.note_large_read()
+            request.send_head(framed, body)
+            self._finish_response(request, True)
+        else:
             request.send_head(framed)
             self._start_body(request, length, body)
-            return
-        if length > LARGE_READ_BYTES:
-            request.runtime.turn.note_large_read()
-        request.send_head(framed, body)
-        self._finish_response(request, self.reusable)
 
     def _is_retried(self, request: ResponseReceiver, head: ResponseHead) -> bool:
         # A server can answer 421, too. Only that of a region proves the request to be unsent.
@@ -866,8 +869,6 @@ class Upstream(SocketReader, asyncio.Protocol):
     ) -> bytes | None:
         """Note what a head says about this connection. Return it for the client, or intercept it."""
         self.reusable = not head.close and length != UNTIL_CLOSE
-        if length == len(head.data) - head.end and request.has_unsent_body:
-            self.reusable = False  # see `_finish_body`
         if head.keep_alive_s < math.inf:
             self.idle_timeout_s = min(self.idle_timeout_s, head.keep_alive_s - KEEP_ALIVE_MARGIN_S)
             self.may_close_early = False

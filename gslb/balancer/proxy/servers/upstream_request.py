@@ -13,7 +13,6 @@ from typing import Protocol
 from gslb.balancer.proxy.phases import (
     COLLECTING,
     CONNECTING,
-    DISCONNECTED,
     FREE,
     QUEUED,
     READY,
@@ -210,16 +209,20 @@ class UpstreamRequest:
         # These outlast a request.
         self.attempt = 0
         self.private: PrivateConnections | None = None
+        self.is_check = False  # a check is the last request of its connection
 
-        # To save time on the hot path, `begin` doesn't reset these. A request that completes puts
-        # `phase` back to READY, and releases its `server`, `upstream` and `spooled`. `started` and
-        # `deadline` keep old values, which the next request overwrites before it uses them.
+        # To save time on the hot path, `begin` doesn't reset these. A request that ends puts `phase`
+        # and `deadlines` back, and releases its `server`, `upstream` and `spooled`. The others keep
+        # old values, which the next request overwrites before it uses them.
         self.phase = READY
         self.server: Server | None = None
         self.upstream: Upstream | None = None
         self.spooled: SpooledBody | None = None
-        self.started = self.tried_at = 0.0
+        self.deadlines: Deadlines = self.runtime
+        self.started = self.tried_at = self.connected_at = 0.0
         self.deadline = 0.0
+        self.key: bytes | None = None
+        self.inspects_response = False
         self.begin(0)
 
     # The hot path
@@ -241,12 +244,7 @@ class UpstreamRequest:
         # This is when the latest part of the body arrived, unless it came with the head.
         self._body_at = 0.0
         self.collected_s = 0.0
-        self.connected_at = 0.0
-        self.deadlines: Deadlines = self.runtime
-        self.inspects_response = False
-        self.is_check = False
         self.is_paced = False
-        self.key: bytes | None = None
         self.pool: ProxyPool | None = None
         self.retries: RequestRetries | None = None
 
@@ -1052,9 +1050,8 @@ class UpstreamRequest:
         """
         pool = self.pool
         server = self.server
-        reason = self.blamed(reason)
-
         if server is not None and pool is not None:
+            reason = self.blamed(reason)
             if reason:
                 self.count_loss(reason, fault)
             if pool.recorder is not None:
@@ -1081,8 +1078,8 @@ class UpstreamRequest:
     def is_answered(self) -> bool:
         """Whether it is too late for an error response. The result is also right after an exception."""
         # A response that arrives at once is written as a whole, without the phase STREAMING.
-        is_released = self.upstream is not None and self.upstream.phase in (FREE, DISCONNECTED)
-        is_written_whole = self.phase == WAITING and is_released
+        upstream = self.upstream
+        is_written_whole = self.phase == WAITING and upstream is not None and upstream.phase == FREE
         # A request that has yet to be dispatched is READY, too, but still has its message.
         has_ended = self.phase == READY and not self.message
         return self.phase == STREAMING or is_written_whole or has_ended

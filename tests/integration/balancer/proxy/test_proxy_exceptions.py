@@ -97,7 +97,7 @@ async def gets_the_error(running, request=GET):
 @pytest.mark.parametrize(
     ("owner", "name"),
     [
-        (Connection, "_read_head"),
+        (Connection, "_accept"),
         (Rules, "find"),
         (Connector, "connect"),
         (Connector, "_create_upstream"),
@@ -262,7 +262,7 @@ async def test_an_upload_returns_its_memory(run, backend, bug):
 
 async def test_in_a_pipelined_request(run, backend, bug):
     running = await run(pool_of([await backend()]))
-    bug(Connection, "_accept")
+    bug(Connection, "_accept", after=1)
     replies = await talk(running.port, GET * 2)
     assert replies.startswith(OK + b"HTTP/1.1 500 ")
     await all_is_released(running)
