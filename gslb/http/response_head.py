@@ -1,7 +1,8 @@
 """Parses response heads.
 
 As in request_head.py, one regular expression checks the syntax of a head, and takes the special
-fields that nearly every response has. Python looks only at the other special fields.
+fields that nearly every response has. Python looks only at the other special fields. If the head is
+*plain*, so that it needs no closer look and no change, the match is all that the proxy needs.
 
 Many servers violate HTTP, and other load balancers still deliver their responses. So an invalid
 head with only one possible meaning is corrected, and the connection to the server is closed after
@@ -44,11 +45,12 @@ _PLAIN_STATUS = (
     rb"200 |(?!204|304|401|421)[2-4][0-9]{2} (?!(?:[^\r]++\r\n)+?(?i:location:[ \t]*+http))"
 )
 
-# The numbers of the groups in `_match_head`.
-_OLD_VERSION, _USUAL, _STATUS, _LENGTH, _DATE, _CHUNKS, _OTHER_LINES, _END, _PLAIN = range(1, 10)
+# The groups of `match_head`. PLAIN needs _USUAL, HTTP/1.1, a Date, LENGTH or _CHUNKS, and no
+# _OTHER_LINES, which begin with the first special field that the expression doesn't take.
+_OLD_VERSION, _USUAL, _STATUS, LENGTH, _DATE, _CHUNKS, _OTHER_LINES, _END, PLAIN = range(1, 10)
 # This matches a valid status line, and the lines that need no Python. If the rest of the head is
 # valid, it matches that, too. Since the match can end before it, it never backtracks far.
-_match_head = re.compile(
+match_head = re.compile(
     rb"HTTP/1\.(?:1|(0)) (?:(?=%b)()|)([1-9][0-9]{2})(?: %b)?\r\n(?:%b){0,%d}"
     rb"(?:(%b+)?(\r\n)(?:(?(1)(?!))(?(7)(?!))(?(2)|(?!))(?(5)|(?!))(?(4)|(?(6)|(?!)))()|)|)"
     % (
@@ -91,7 +93,7 @@ _FRAMING = frozenset({b"content-length", b"transfer-encoding"})
 
 
 class ResponseHead:
-    """A valid response head. The defaults are those of a plain one.
+    """A valid response head.
 
     Attributes:
         data: The parsed bytes, which start with the corrected head.
@@ -99,7 +101,6 @@ class ResponseHead:
         length: The length according to the fields: bytes, CHUNKED, or UNTIL_CLOSE if there is none.
             See also `body_length`.
         end: The offset of the body.
-        is_plain: Whether it is a final head that needs no closer look, and no field changed.
         close: Whether the server's connection ends with this response.
         keep_alive_s: The timeout in the Keep-Alive field; infinite without one.
         dated: Whether there is a Date field.
@@ -108,10 +109,8 @@ class ResponseHead:
         protocols: The values of the Upgrade fields as they came.
     """
 
-    is_plain = True
     close = False
     keep_alive_s = math.inf
-    dated = True
     options: frozenset[bytes] = frozenset()
     upgrade = b""
     protocols: tuple[bytes, ...] = ()
@@ -119,18 +118,12 @@ class ResponseHead:
     def __init__(self, data: bytes, match: re.Match[bytes]) -> None:
         self.data = data
         self.status = int(match[_STATUS])
-        self.length = int(match[_LENGTH] or CHUNKED)
         self.end = match.end()
-        if match[_PLAIN] is None:
-            self._read_specials(match)
-
-    def _read_specials(self, match: re.Match[bytes]) -> None:
-        """Evaluate the special fields that the expression has left, or found missing."""
-        self.is_plain = False
         self.dated = match[_DATE] is not None
+
         framing = self._read_lines(match.start(_OTHER_LINES)) if match[_OTHER_LINES] else []
-        if match[_LENGTH]:
-            framing.insert(0, (b"content-length", match[_LENGTH]))
+        if match[LENGTH]:
+            framing.insert(0, (b"content-length", match[LENGTH]))
         elif match[_CHUNKS]:
             framing.insert(0, (b"transfer-encoding", b"chunked"))
         self.length = _body_length(framing) if framing else UNTIL_CLOSE
@@ -176,11 +169,6 @@ class ResponseHead:
         self.data = b"%b\r\n%b" % (head, self.data[self.end :])
         self.end = len(head) + 2
 
-    def mark_changed(self, *, close: bool = False) -> None:
-        """Note that the head isn't forwarded as it first came. `close` ends its connection."""
-        self.is_plain = False
-        self.close = self.close or close
-
     @property
     def line_end(self) -> int:
         """The end of the status line, before its CRLF."""
@@ -199,12 +187,15 @@ def bad_response(rule: str, shown: bytes = b"") -> HttpError:
     return HttpError(message, blame="server", status=502, reason="bad_response")
 
 
-def parse_response(data: bytes, scanned: int = 0) -> ResponseHead | None:
+def parse_response(
+    data: bytes, scanned: int = 0, match: re.Match[bytes] | None = None
+) -> ResponseHead | None:
     """Parse the response head at the start of `data`.
 
     Args:
         data: The received bytes.
         scanned: How many bytes of `data` earlier calls have seen.
+        match: The result of `match_head`, if the caller already has it.
 
     Returns:
         The head, or None while it is incomplete.
@@ -213,10 +204,10 @@ def parse_response(data: bytes, scanned: int = 0) -> ResponseHead | None:
         HttpError: The head is invalid, and can't be corrected (502).
     """
     # A head that trickles in is matched only when it is complete.
-    if not scanned or _HEAD_END(data, max(0, scanned - 2)):
-        match = _match_head(data, 0, RESPONSE_HEAD_BYTES_MAX)
-        if match is not None and match[_END]:
-            return ResponseHead(data, match)
+    if match is None and (not scanned or _HEAD_END(data, max(0, scanned - 2))):
+        match = match_head(data, 0, RESPONSE_HEAD_BYTES_MAX)
+    if match is not None and match[_END]:
+        return ResponseHead(data, match)
 
     if not data.startswith(b"HTTP/"[: len(data)]):
         raise bad_response("the response does not begin with HTTP/", data)
@@ -228,11 +219,11 @@ def parse_response(data: bytes, scanned: int = 0) -> ResponseHead | None:
         return None
 
     data = _repair_head(data[:end]) + data[end:]
-    match = _match_head(data)
+    match = match_head(data)
     assert match is not None
     assert match[_END]
     head = ResponseHead(data, match)
-    head.mark_changed(close=True)
+    head.close = True
     return head
 
 

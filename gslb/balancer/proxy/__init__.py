@@ -49,6 +49,8 @@ loop over several requests, as in the sweep and the queue. Code further inside n
 Imports follow the request, and import-linter checks this. Events travel the other way, so a module
 that reports them declares its callbacks as a `typing.Protocol`.
 
-A *plain* request or response is one that a single regular expression validates (`PLAIN_REQUEST`,
-`PLAIN_RESPONSE`), and that can be forwarded without parsing its fields. Their path is the hot path.
+All requests take this one way. A head is read once (`http/request_head.py`, `http/response_head.py`),
+and each stage that only some heads need is skipped for the others. So a special field, such as
+X-Forwarded-For or Keep-Alive, costs only its own handling. A head that needs no change is *plain*, and
+is forwarded as it came.
 """

@@ -54,7 +54,7 @@ class UpstreamPhase(Enum):
 
     FREE = auto()
     REQUEST_SENT = auto()  # no byte of the response has arrived
-    READING_HEAD = auto()  # a part of the head has, or an interim response
+    READING_HEAD = auto()  # a part of the head has, an interim response, or one that isn't plain
     INTERCEPTED = auto()  # the final head has, and is neither forwarded nor discarded yet
     READING_BODY = auto()
     DISCONNECTED = auto()
@@ -77,7 +77,7 @@ REQUEST_TRANSITIONS: Mapping[RequestPhase, tuple[RequestPhase, ...]] = {
 }
 UPSTREAM_TRANSITIONS: Mapping[UpstreamPhase, tuple[UpstreamPhase, ...]] = {
     FREE: (REQUEST_SENT, DISCONNECTED),
-    REQUEST_SENT: (READING_HEAD, INTERCEPTED, READING_BODY, FREE, DISCONNECTED),
+    REQUEST_SENT: (READING_HEAD, READING_BODY, FREE, DISCONNECTED),
     READING_HEAD: (INTERCEPTED, READING_BODY, FREE, DISCONNECTED),
     INTERCEPTED: (READING_BODY, DISCONNECTED),
     READING_BODY: (FREE, DISCONNECTED),

@@ -11,8 +11,10 @@ from hypothesis import given
 from gslb.errors import HttpError
 from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import (
+    PLAIN,
     RESPONSE_HEAD_BYTES_MAX,
     UNTIL_CLOSE,
+    match_head,
     parse_response,
 )
 from tests.support.inputs.random_input import RANDOMS, noise
@@ -31,11 +33,15 @@ def head(*lines: bytes, line: bytes = b"HTTP/1.1 200 OK") -> bytes:
     return b"".join(text + b"\r\n" for text in (line, *lines)) + b"\r\n"
 
 
+def is_plain(data: bytes) -> bool:
+    return match_head(data)[PLAIN] is not None
+
+
 def test_an_ordinary_head_is_plain():
     response = parse_response(NGINX + b"body")
     assert (response.status, response.length, response.end) == (200, 62, len(NGINX))
-    assert response.is_plain
-    assert parse_response(head(b"Date: x", b"Transfer-Encoding: chunked")).is_plain
+    assert is_plain(NGINX)
+    assert is_plain(head(b"Date: x", b"Transfer-Encoding: chunked"))
 
 
 @pytest.mark.parametrize(
@@ -55,7 +61,7 @@ def test_an_ordinary_head_is_plain():
     ],
 )
 def test_missing_or_special_fields_are_not_plain(lines):
-    assert not parse_response(head(*lines)).is_plain
+    assert not is_plain(head(*lines))
 
 
 @pytest.mark.parametrize(
@@ -63,7 +69,7 @@ def test_missing_or_special_fields_are_not_plain(lines):
     [b"HTTP/1.0 200 OK", b"HTTP/1.1 204 X", b"HTTP/1.1 304 X", b"HTTP/1.1 100 X", b"HTTP/1.1 200"],
 )
 def test_odd_status_lines_are_not_plain(line):
-    assert not parse_response(head(b"Date: x", b"Content-Length: 0", line=line)).is_plain
+    assert not is_plain(head(b"Date: x", b"Content-Length: 0", line=line))
 
 
 def test_parse_response_extracts_status_framing_and_connection_options():

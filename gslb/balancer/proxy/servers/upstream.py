@@ -42,9 +42,13 @@ from gslb.http.proxy_protocol import ConnectionAddresses
 from gslb.http.region_hop import MISDIRECTED
 from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import (
+    LENGTH,
+    PLAIN,
+    RESPONSE_HEAD_BYTES_MAX,
     UNTIL_CLOSE,
     ResponseHead,
     bad_response,
+    match_head,
     parse_response,
 )
 from gslb.http.scheduler import LARGE_READ_BYTES, get_scheduler
@@ -783,103 +787,97 @@ class Upstream(SocketReader, asyncio.Protocol):
                 # No request expects this data. It must not become the response to the next one.
                 self.abort()
             elif self.phase == REQUEST_SENT:
-                head = parse_response(data)
-                if head is None or head.status < 200:
-                    self._await_final_head(request, data)
+                match = match_head(data, 0, RESPONSE_HEAD_BYTES_MAX)
+                if (
+                    match is None
+                    or match[PLAIN] is None
+                    or request.inspects_response
+                    or request.body_left
+                    or request.method == b"HEAD"
+                ):
+                    self._read_heads(request, data, match)
                 else:
-                    self._forward_head(request, head.data, head)
+                    end = match.end()
+                    self._send(request, data[:end], int(match[LENGTH] or CHUNKED), data[end:])
             elif self.phase == READING_BODY:
                 self._forward_body(request, data)
             elif self.phase == READING_HEAD:
-                self._await_final_head(request, data)
+                self._read_heads(request, data, None)
             else:
                 self._intercepted.body += data  # it was on its way when reading was paused
-        except Exception as error:
+        except Exception:
             with self._contained(request):
-                if not isinstance(error, HttpError) or request is None:
-                    raise
-                self.abort()
-                request.upstream_failed(error)
+                raise
 
-    def _await_final_head(self, request: ResponseReceiver, data: bytes) -> None:
-        """Collect a head that comes in parts, and forward the interim responses before the final one."""
-        self.phase = READING_HEAD
-        scanned = len(self.buffer)
-        data = self.buffer + data
-        self.buffer = b""
-        while (head := parse_response(data, scanned)) is not None:
-            if head.status >= 200:
-                self.interim_count = 0
-                head.mark_changed()
-                self._forward_head(request, head.data, head)
-                return
-            if head.status == 101:
-                request.protocol_switched(self, head.data, head)
-                return
-
-            # Another head may follow an interim response in the same data.
-            self.interim_count += 1
-            if self.interim_count > INTERIM_RESPONSES_MAX:
-                raise bad_response("too many interim responses")
-            request.writer.interim(head)
-            data = head.data[head.end :]
-            scanned = 0
-        self.buffer = data
-
-    def _forward_head(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
-        """Forward a final head, and the part of the body that follows it in `data`."""
-        body = data[head.end :]
-        if (
-            head.is_plain
-            and not (request.inspects_response or request.body_left)
-            and request.method != b"HEAD"
-        ):
-            framed: bytes | None = data[: head.end]
-            length = head.length
-            is_whole = len(body) == length
-        else:
-            if head.status == MISDIRECTED and request.passes_on_region_error():
-                head = parse_response(restored_error(data, head.end)) or head
-                data, body = head.data, head.data[head.end :]
-            if head.status > 400 and self._is_retried(request, head):
-                return
-            length = head.body_length(request.method == b"HEAD")
-            if (framed := self._adapt_head(request, head, length)) is None:
-                return
-            needs_ending = not self.reusable or request.has_unsent_body or request.writer.compresses
-            is_whole = len(body) == length and not needs_ending
-
-        self.status_line = data[:STATUS_END]
-        if is_whole:
+    def _send(
+        self, request: ResponseReceiver, head: bytes, length: int, body: bytes, at_once: bool = True
+    ) -> None:
+        """Forward a final head, and what has come of its body: `at_once`, if that is all."""
+        self.status_line = head[:STATUS_END]
+        if at_once and len(body) == length:
             if length > LARGE_READ_BYTES:
                 request.runtime.turn.note_large_read()
-            request.send_head(framed, body)
+            request.send_head(head, body)
             self._finish_response(request, True)
         else:
-            request.send_head(framed)
+            request.send_head(head)
             self._start_body(request, length, body)
 
-    def _is_retried(self, request: ResponseReceiver, head: ResponseHead) -> bool:
-        # A server can answer 421, too. Only that of a region proves the request to be unsent.
-        is_final = head.status == MISDIRECTED and not is_own_error(head.data, head.end)
-        return not is_final and request.retries_status(head.status)
+    # Heads that need a closer look
 
-    def _adapt_head(
-        self, request: ResponseReceiver, head: ResponseHead, length: int
-    ) -> bytes | None:
-        """Note what a head says about this connection. Return it for the client, or intercept it."""
+    def _read_heads(
+        self, request: ResponseReceiver, data: bytes, match: re.Match[bytes] | None
+    ) -> None:
+        """Evaluate and forward any interim heads, and then the final one. See `parse_response`."""
+        self.phase = READING_HEAD
+        scanned = len(self.buffer)
+        data, self.buffer = self.buffer + data, b""
+        try:
+            while (head := parse_response(data, scanned, match)) is not None:
+                if head.status >= 200:
+                    self.interim_count = 0
+                    self._forward_head(request, head.data, head)
+                    return
+                if head.status == 101:
+                    request.protocol_switched(self, head.data, head)
+                    return
+
+                # Another head may follow an interim response in the same data.
+                self.interim_count += 1
+                if self.interim_count > INTERIM_RESPONSES_MAX:
+                    raise bad_response("too many interim responses")
+                request.writer.interim(head)
+                data, scanned, match = head.data[head.end :], 0, None
+            self.buffer = data
+        except HttpError as error:
+            self.abort()
+            request.upstream_failed(error)
+
+    def _forward_head(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
+        """Forward a final head, unless the request is retried or the head is intercepted."""
+        if head.status > 400:
+            if head.status == MISDIRECTED and request.passes_on_region_error():
+                head = parse_response(restored_error(data, head.end)) or head
+            # A server can answer 421, too. Only that of a region proves the request to be unsent.
+            is_final = head.status == MISDIRECTED and not is_own_error(head.data, head.end)
+            if not is_final and request.retries_status(head.status):
+                return
+
+        length = head.body_length(request.method == b"HEAD")
         self.reusable = not head.close and length != UNTIL_CLOSE
         if head.keep_alive_s < math.inf:
             self.idle_timeout_s = min(self.idle_timeout_s, head.keep_alive_s - KEEP_ALIVE_MARGIN_S)
             self.may_close_early = False
 
-        framed = request.response_head(head, length)
-        if framed is None:
+        body = head.data[head.end :]
+        if (framed := request.response_head(head, length)) is not None:
+            needs_ending = not self.reusable or request.has_unsent_body or request.writer.compresses
+            self._send(request, framed, length, body, not needs_ending)
+        else:
             self.phase = INTERCEPTED
             self.status_line = head.data[:STATUS_END]
-            self._intercepted = _InterceptedResponse(head, length, head.data[head.end :])
+            self._intercepted = _InterceptedResponse(head, length, body)
             self.pause(RESPONSE_INTERCEPTED)
-        return framed
 
     def release(self, request: ResponseReceiver) -> None:
         """Give the response that is INTERCEPTED to a request, which need not be the one that was sent."""
@@ -888,12 +886,13 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.request = request
         framed = request.response_head(intercepted.head, intercepted.length)
         assert framed is not None  # a request has at most one copy
-        request.send_head(framed)
-        self._start_body(request, intercepted.length, intercepted.body)
+        self._send(request, framed, intercepted.length, intercepted.body, at_once=False)
         if intercepted.after_body is None:
             self.resume(RESPONSE_INTERCEPTED)
         else:
             intercepted.after_body(self)
+
+    # Bodies that come in parts
 
     def _start_body(self, request: ResponseReceiver, length: int, body: bytes) -> None:
         """Start to forward the body, after `send_head`."""
@@ -1003,6 +1002,15 @@ class ReportingUpstream(Upstream):
 
     __slots__ = ()
 
+    def data_received(self, data: bytes) -> None:
+        if self.phase == REQUEST_SENT and self._needs_head(data):
+            self.phase = READING_HEAD
+        super().data_received(data)
+
+    def _needs_head(self, data: bytes) -> bool:
+        """Whether `_forward_head` must see the response that begins with `data`, even if it is plain."""
+        return self.connections.reports and _REPORT_LINE.search(data) is not None
+
     def _forward_head(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
         """Remove load reports from the head, since they are not for the client."""
         if self.connections.reports and (reports := _REPORT_LINE.findall(data, 0, head.end)):
@@ -1014,6 +1022,6 @@ class ReportingUpstream(Upstream):
             # `parse_response` never returns None.
             close = head.close
             head = parse_response(data) or head
-            head.mark_changed(close=close)
+            head.close = close
 
         super()._forward_head(request, head.data, head)

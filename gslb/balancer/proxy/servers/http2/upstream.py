@@ -53,6 +53,9 @@ class Http2Upstream(ReportingUpstream):
         """Return nothing: the data in the socket belongs to other streams."""
         return b""
 
+    def _needs_head(self, data: bytes) -> bool:
+        return self.transport.is_grpc or super()._needs_head(data)
+
     def _handle_loss(self, exc: Exception | None) -> None:
         request = self.request
         if not isinstance(exc, StreamReset) or request is None:
