@@ -490,10 +490,11 @@ class PoolState:
 
         if server.max_connections and active >= server.max_connections:
             self._update_fullness(server_id, active)
-        if server.max_connections or self._picker_counts:
-            self.inflight.put(server_id, active)
         if self._picker_counts:
+            self.inflight.put(server_id, active)
             self._picker.started(server)
+        elif server.max_connections:
+            self.inflight.put(server_id, active)
 
     def ended(self, server: Server) -> None:
         """Count the end of a try. A surplus call is ignored."""
@@ -509,10 +510,11 @@ class PoolState:
 
         if server_id in self._full_servers:
             self._update_fullness(server_id, active)
-        if server.max_connections or self._picker_counts:
-            self.inflight.put(server_id, active)
         if self._picker_counts:
+            self.inflight.put(server_id, active)
             self._picker.ended(server)
+        elif server.max_connections:
+            self.inflight.put(server_id, active)
 
     def _update_fullness(self, server_id: str, active: int) -> None:
         """Move a usable server between free and full.

@@ -13,14 +13,14 @@ from __future__ import annotations
 import ipaddress
 import re
 import socket
-from collections.abc import Container, Iterable
+from collections.abc import Iterable
 from functools import lru_cache
 
 from gslb.http.request_head import Specials
 from gslb.model import Address
 from gslb.model.access import NetworkSet
 
-Networks = Container[Address]
+Networks = NetworkSet | tuple[()]  # if there are none, the tuple saves the search
 
 LISTS = ("x-forwarded-for", "forwarded")  # the fields to which every proxy appends
 HOPS_MAX = 32  # addresses that are read, from the right
@@ -87,10 +87,7 @@ def client_key(address: bytes) -> bytes:
 
 
 def parse_networks(texts: Iterable[str]) -> Networks:
-    """Parse configured networks. Invalid ones are skipped; validation rejects them earlier.
-
-    The result is false if there are none.
-    """
+    """Parse configured networks. Invalid ones are skipped; validation rejects them earlier."""
     networks = []
     for text in texts:
         try:

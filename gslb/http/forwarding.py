@@ -59,6 +59,7 @@ _is_scheme = re.compile(rb"[A-Za-z]{2,5}").fullmatch
 _find_host_parameters = re.compile(
     rb'host[ \t]*+=(?:"([^"]++)"(?![^;,])|([^;,]*+))', re.IGNORECASE
 ).findall
+_COLON = ord(":")  # bytes are searched much faster for a number than for bytes
 _STATUS_END = len("HTTP/1.1 200")
 _TLS_SCHEMES = frozenset({b"https", b"wss"})  # Traefik sends wss for WebSockets
 
@@ -259,7 +260,7 @@ def forwarding_lines(
         host,
         elements,
         _to_forwarded_node(peer.address),
-        b'"%b"' % host if b":" in host else host,
+        b'"%b"' % host if _COLON in host else host,
         scheme,
         peer.certificate.lines,
     )
@@ -269,10 +270,9 @@ def _to_forwarded_node(address: bytes) -> bytes:
     """Format an address as the node of a Forwarded field (RFC 7239 §6)."""
     if not _is_address(address):
         return b"unknown"
-    colons = address.count(b":")
-    if not colons:
+    if _COLON not in address:
         return address
-    return (b'"[%b]"' if colons > 1 else b'"%b"') % address
+    return (b'"[%b]"' if address.count(b":") > 1 else b'"%b"') % address
 
 
 def _from_forwarded_node(node: bytes) -> bytes:

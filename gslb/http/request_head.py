@@ -64,7 +64,7 @@ _TARGET = _PATH + rb"(?:\?[^\x00-\x20#\x7f]*+)?"
 def spellings(*field_names: bytes) -> tuple[bytes, ...]:
     """Return a pattern for each of these lower-case field names.
 
-    A `-` also matches `_` and `.`, which CGI and PHP read alike; see _CRITICAL.
+    A `-` also matches `_` and `.`, which CGI and PHP read alike; see _ALIASES.
     """
     return tuple(name.replace(b"-", b"[-_.]") for name in field_names)
 
@@ -80,7 +80,8 @@ def ordinary_field(*special: bytes) -> bytes:
         groups.setdefault(start[:1], []).append(start[1:])
     letters = re.escape(b"".join(groups) + b"".join(groups).upper())
     starts = [rb"[^\x00-\x20\"(),/:;<=>?@\[\\\]{}\x7f-\xff%b]" % letters]
-    starts += (b"[%b%b](?!(?i:%b))" % (a, a.upper(), b"|".join(rest)) for a, rest in groups.items())
+    for first, rests in groups.items():
+        starts.append(b"[%b](?!(?i:%b))" % (re.escape(first + first.upper()), b"|".join(rests)))
     return b"|".join(rb"%b[%b]*+:%b\r\n" % (start, _TOKEN_CHARACTERS, TEXT) for start in starts)
 
 
@@ -150,8 +151,8 @@ _TOKENS = re.compile(
 _find_control_byte = re.compile(rb"[\x00-\x08\x0a-\x1f\x7f](?<!\r\n)(?!(?<=\r)(?:\n|\Z))").search
 
 ALLOWED_METHODS = b"GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"
-# Fields that frame or route a message. A request is rejected if it spells one with underscores,
-# which CGI-like servers read as the same field, or if its Connection field names one.
+# Fields that frame or route a message. A request is rejected if it repeats one, if its Connection
+# field names one, or if it spells one with underscores, which CGI-like servers read as hyphens.
 _SINGLETONS = frozenset({b"host", b"content-length", b"transfer-encoding", b"expect"})
 _CRITICAL = _SINGLETONS | {b"connection"}
 _ALIASES = frozenset({b"content_length", b"transfer_encoding"})
@@ -329,7 +330,8 @@ class RequestParser:
         self.head_bytes_max = head_bytes_max
         self.extra_special = extra_special
         self._fields_max = head_bytes_max // BYTES_PER_FIELD
-        extra = spellings(extra_special + b":") if extra_special else ()
+        initial, rest = extra_special[:1], extra_special[1:]
+        extra = [initial + spelling for spelling in spellings(rest + b":") if initial]
         ordinary = ordinary_field(*REQUEST_SPECIAL, _CONNECTION_LOGIN, *extra)
 
         # This matches a valid request line, and the lines up to the first that needs Python. If there

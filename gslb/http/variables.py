@@ -32,12 +32,7 @@ class RequestVariables(Request):
 
     def __init__(self, request: Request, *, has_tls: bool, request_id: bytes, region: str) -> None:
         super().__init__(
-            request.method,
-            request.host,
-            request.target,
-            request.head,
-            request.address,
-            request.listener,
+            request.method, request.host, request.target, request.head, request.address
         )
         self.scheme = b"https" if has_tls else b"http"
         self.request_id = request_id
@@ -91,7 +86,8 @@ class HeaderTemplate:
     def __init__(self, text: str) -> None:
         self._parts: list[bytes | _Lookup] = []
         for literal, kind, name, conversion in Formatter().parse(text):
-            self._parts.append(literal.encode("latin-1"))
+            if literal:
+                self._parts.append(literal.encode("latin-1"))
             if conversion:
                 raise UnknownVariable(f"{kind}!{conversion}")
             if kind is not None:
@@ -102,8 +98,10 @@ class HeaderTemplate:
 
     def of(self, request: RequestVariables) -> bytes:
         """Return the value for a request. It has no control bytes and no outer spaces."""
-        parts = (part if isinstance(part, bytes) else part(request) or b"" for part in self._parts)
-        return b"".join(parts).translate(_CONTROL_TO_SPACE).strip(b" ")
+        value = b""
+        for part in self._parts:
+            value += part if isinstance(part, bytes) else part(request) or b""
+        return value.translate(_CONTROL_TO_SPACE).strip(b" ")
 
 
 def compile_variable(variable: str) -> _Lookup:

@@ -78,7 +78,10 @@ def canonical(name: bytes) -> bytes:
 
 def _lines_named(names: Collection[str]) -> re.Pattern[bytes]:
     """Return a pattern for the lines with these names in any spelling (see `canonical`)."""
-    return re.compile(rb"\n(?i:%b):[^\n]*+" % b"|".join(map(_spellings, names)))
+    # Most lines are ruled out by their first letter, which is much faster than ignoring case.
+    initials = {canonical(name.encode())[:1].replace(b"-", b"-" + _PUNCTUATION) for name in names}
+    first = re.escape(b"".join(sorted(one + one.upper() for one in initials))) or b":"
+    return re.compile(rb"\n(?=[%b])(?i:%b):[^\n]*+" % (first, b"|".join(map(_spellings, names))))
 
 
 def _spellings(name: str) -> bytes:
@@ -115,8 +118,9 @@ class HeaderEdits:
         lines = self._remove(b"", head[:-2])
         if self.has_variables:
             assert isinstance(request, RequestVariables)
-            values = ((start, template.of(request)) for start, template in self._templates)
-            lines += b"".join(start + value + b"\r\n" for start, value in values if value)
+            for start, template in self._templates:
+                if value := template.of(request):
+                    lines += b"%b%b\r\n" % (start, value)
         return lines + self._ending
 
     def apply_to_message(self, message: bytes, request: Request | None = None) -> bytes:
@@ -255,15 +259,18 @@ class TargetRewrite:
         if self._normalize:
             return normal_path(path)
         assert self._pattern is not None
+        matched = path
         match = self._pattern.fullmatch(path.encode("ascii"))
         if match is None:
-            match = self._pattern.fullmatch(normal_path(path).encode())
+            matched = normal_path(path)
+            match = self._pattern.fullmatch(matched.encode())
         if match is None:
             return path
-        return "".join(
-            part if isinstance(part, str) else (match.group(part) or b"").decode("ascii")
-            for part in self._substitution
-        )
+        new_path = ""
+        for part in self._substitution:
+            # In re2, `group` takes several times as long as `span`.
+            new_path += part if isinstance(part, str) else matched[slice(*match.span(part))]
+        return new_path
 
 
 # A request

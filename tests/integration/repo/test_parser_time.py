@@ -35,9 +35,9 @@ SLOW_S = 0.001
 REPEATED = (b"\t", b",", b", ", b"a", b"9", b'"', b"[", b"%41", b"a=b;", b"\0", b"\xff")
 BOUNDED = {  # bytes that a parser has already bounded, or that are ours
     "address", "addresses", "allowed", "ca", "client", "client_tags", "date", "default_host", "end", "fields",
-    "first_letters", "host", "id_prefix", "ident", "key", "keys", "method", "name", "names", "net", "node_id",
+    "host", "id_prefix", "ident", "key", "keys", "method", "name", "names", "net", "node_id",
     "offered", "old", "old_secrets", "origin", "passphrase", "question_name", "report", "request_id", "route", "scheme",
-    "second", "secret", "server_tag", "session_id", "special", "tables", "upgrade", "url",
+    "secret", "server_tag", "session_id", "special", "tables", "upgrade", "url",
 }  # fmt: skip
 NOT_DRIVEN = {
     "gslb.control.dns.dnssec.combinations.partly_healthy_sets": "it reads our own zones",

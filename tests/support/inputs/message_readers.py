@@ -67,6 +67,7 @@ from gslb.http.compression import Compression, coded_head, not_modified_head
 from gslb.http.cookies import cookie_changes, cookie_set_by, with_cookie, without_cookie
 from gslb.http.forwarding import (
     Peer,
+    client_scheme,
     forwarding_lines,
     is_chunked,
     is_resumable,
@@ -166,6 +167,7 @@ def read_request(data: bytes) -> None:
     verify(request.header(b"x-gslb-hop") or b"", head.method, head.host, head.target, b"secret", 1)
     forwarded_certificate(head.specials, b"digest")
     peer = Peer(b"192.0.2.1", trusted=True)
+    client_scheme(head.specials, peer)
     upgrade = upgrades(head, frozenset({b"websocket"}))
     sent = data[: head.end - 2] if head.is_plain else request_lines(head, peer, b"host", upgrade)
     sent += forwarding_lines(peer, b"host", head.specials) + b"id\r\n\r\n"

@@ -83,6 +83,12 @@ def test_the_field_that_names_the_client_is_special_in_every_spelling():
     assert not parse(head(b"CF_Connecting.IP: a")).is_plain
 
 
+@pytest.mark.parametrize("name", ["a", "1", "-", "-a-b", "x-a", "cookie-ip"])
+def test_any_allowed_name_can_name_the_client(name):
+    request = request_parser(real_ip_header=name).parse(head(b"B: c", name.encode() + b": d"))
+    assert [line[1] for line in request.special_lines] == [name.encode()]
+
+
 def test_parse_request_extracts_request_line_framing_and_connection_options():
     request = parse_request(
         b"PUT http://B.example:81/x?y HTTP/1.1\r\nHost: a\r\nConnection: Close, X-Hop,, te\r\nTE: gzip, Trailers\r\n"
