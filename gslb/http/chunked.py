@@ -112,7 +112,7 @@ _AUTHENTICATION = spellings(
     b"proxy-authentication-info",
 )
 _FORBIDDEN_LINE = re.compile(
-    rb"\r\n(?:%b|x[-_.]forwarded[-_.][^:]*):[^\r]*+"
+    rb"\r\n(?:%b|x[-_.]forwarded[-_.][^:\r]*+):[^\r]*+"
     % b"|".join((*_FRAMING, *_ROUTING, *_AUTHENTICATION, CLIENT_CERT)),
     re.IGNORECASE,
 )

@@ -32,20 +32,16 @@ _FORWARDING_FIELDS = frozenset(
 _ALWAYS_DROPPED = _FORWARDING_FIELDS | {*HOP_BY_HOP, b"x-gslb-hop", b"x-gslb-probe"}
 
 
-def _line_remover(*field_names: bytes) -> Callable[[bytes, bytes], bytes]:
-    """Return the `sub` of a pattern for the lines of these fields, each with the CRLF before it."""
-    initials = bytes({name[0] for name in field_names})
-    pattern = rb"\r\n(?=[%b])(?i:%b):[^\r]*+" % (
-        initials + initials.upper(),
-        b"|".join(field_names),
-    )
-    return re.compile(pattern).sub
+def _lines_named(*field_names: bytes) -> bytes:
+    """Return a pattern for the lines of these fields, each with the CRLF before it."""
+    initials = bytes(sorted({name[0] for name in field_names}))
+    return rb"\r\n(?=[%b])(?i:%b):[^\r]*+" % (initials + initials.upper(), b"|".join(field_names))
 
 
 # These remove fields from a response that is sent in chunks, that must have no length, or neither.
-_REMOVE_FOR_CHUNKS = _line_remover(*HOP_BY_HOP, b"content-length")
-_REMOVE_FOR_NO_LENGTH = _line_remover(*HOP_BY_HOP, b"content-length", b"trailer")
-_REMOVE_FOR_OTHERS = _line_remover(*HOP_BY_HOP, b"trailer")
+_REMOVE_FOR_CHUNKS = re.compile(_lines_named(*HOP_BY_HOP, b"content-length")).sub
+_REMOVE_FOR_NO_LENGTH = re.compile(_lines_named(*HOP_BY_HOP, b"content-length", b"trailer")).sub
+_REMOVE_FOR_OTHERS = re.compile(_lines_named(*HOP_BY_HOP, b"trailer")).sub
 _EXPECT_LINE = re.compile(rb"\nexpect:[^\n]*+\n", re.IGNORECASE)
 _CODING_LINE = re.compile(rb"\ntransfer-encoding:[^\n]*+\n", re.IGNORECASE)
 _RESUMABLE_LINE = re.compile(rb"\n(?:upload-offset|content-range):", re.IGNORECASE).search

@@ -314,8 +314,39 @@ def _is_forwardable(name: bytes, value: bytes, line: bytes) -> bool:
     return name in (b"host", b"content-length", b"authorization")
 
 
-# The groups of `RequestParser._match_start`. _ABSOLUTE_FORM is empty, and _MINOR is never 1.
+def _ordinary(extra_special: bytes) -> bytes:
+    """Return the pattern for an ordinary line of a request. See `RequestParser` for the argument."""
+    rest = re.escape(extra_special[1:]).replace(rb"\-", b"[-_.]")
+    extra = [b"%b%b:" % (extra_special[:1], rest)] if extra_special else []
+    return ordinary_field(*REQUEST_SPECIAL, _CONNECTION_LOGIN, *extra)
+
+
+# The groups of `_start_pattern`. _ABSOLUTE_FORM is empty, and _MINOR is never 1.
 _VERB, _ABSOLUTE_FORM, _URI, _MINOR, _HOST, _LENGTH, _KEEP_ALIVE, _NOTHING_LEFT = range(1, 9)
+
+
+def _start_pattern(head_bytes_max: int, extra_special: bytes) -> bytes:
+    """Return the pattern for a valid request line, and the lines before the first that needs Python.
+
+    If none does, it matches the empty line, too. Since it can end anywhere, it never backtracks.
+    """
+    fits = rb"(?=[^ ]{1,%d}+ )" % (head_bytes_max // TARGET_SHARE)
+    line = rb"%b %b(?:(?=/)|())(%b) HTTP/1\.(?:1|([0-9]))\r\n" % (_ALLOWED_METHOD, fits, _TARGET)
+    # `(?(N)(?!))` fails if the group N has matched. So a repeated field is left to Python, as is a
+    # Host that an absolute target replaces.
+    fields = (
+        _ordinary(extra_special),
+        rb"(?(%d)(?!))(?(%d)(?!))%b" % (_ABSOLUTE_FORM, _HOST, _HOST_LINE),
+        LENGTH_LINE % (rb"(?(%d)(?!))" % _LENGTH),
+        rb"(?(%d)(?!))(%b)" % (_KEEP_ALIVE, KEEP_ALIVE),
+    )
+    ending = rb"(?(%d)(?(%d)|(\r\n)?))" % (_HOST, _MINOR)  # with a Host, and in HTTP/1.1
+    return b"%b(?:%b){0,%d}%b" % (
+        line,
+        b"|".join(fields),
+        head_bytes_max // BYTES_PER_FIELD,
+        ending,
+    )
 
 
 class RequestParser:
@@ -330,29 +361,10 @@ class RequestParser:
         self.head_bytes_max = head_bytes_max
         self.extra_special = extra_special
         self._fields_max = head_bytes_max // BYTES_PER_FIELD
-        initial, rest = extra_special[:1], extra_special[1:]
-        extra = [initial + spelling for spelling in spellings(rest + b":") if initial]
-        ordinary = ordinary_field(*REQUEST_SPECIAL, _CONNECTION_LOGIN, *extra)
-
-        # This matches a valid request line, and the lines up to the first that needs Python. If there
-        # is none, it matches the empty line, too. Since it can end anywhere, it never backtracks.
-        self._match_start = re.compile(
-            rb"%b (?=[^ ]{1,%d}+ )(?:(?=/)|())(%b) HTTP/1\.(?:1|([0-9]))\r\n"
-            rb"(?:%b|(?(2)(?!))(?(5)(?!))%b|%b|(?(7)(?!))(%b)){0,%d}(?(5)(?(4)|(\r\n)?))"
-            % (
-                _ALLOWED_METHOD,
-                head_bytes_max // TARGET_SHARE,
-                _TARGET,
-                ordinary,
-                _HOST_LINE,
-                LENGTH_LINE % rb"(?(6)(?!))",
-                KEEP_ALIVE,
-                self._fields_max,
-            )
-        ).match
+        self._match_start = re.compile(_start_pattern(head_bytes_max, extra_special)).match
         # This finds each further SpecialLine. At an invalid line, it ends with an empty one.
         self._find_specials = re.compile(
-            rb"((%b):[ \t]*+(%b)\r\n)((?:%b)*)|(?s:.+)" % (TOKEN, TEXT, ordinary)
+            rb"((%b):[ \t]*+(%b)\r\n)((?:%b)*)|(?s:.+)" % (TOKEN, TEXT, _ordinary(extra_special))
         ).findall
 
     def parse(self, data: bytes, scanned: int = 0, scheme: bytes = b"http") -> RequestHead | None:

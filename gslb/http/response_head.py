@@ -45,29 +45,28 @@ _PLAIN_STATUS = (
     rb"200 |(?!204|304|401|421)[2-4][0-9]{2} (?!(?:[^\r]++\r\n)+?(?i:location:[ \t]*+http))"
 )
 
-# The groups of `match_head`. PLAIN needs _USUAL, HTTP/1.1, a Date, LENGTH or _CHUNKS, and no
-# _OTHER_LINES, which begin with the first special field that the expression doesn't take.
+# The groups of `match_head`. _OTHER_LINES begin with the first that isn't among _USUAL_LINES.
 _OLD_VERSION, _USUAL, _STATUS, LENGTH, _DATE, _CHUNKS, _OTHER_LINES, _END, PLAIN = range(1, 10)
+# `(?(N)(?!))` fails if the group N has matched, and `(?(N)|(?!))` unless it has.
+_NO_FRAMING_YET = rb"(?(%d)(?!))(?(%d)(?!))" % (LENGTH, _CHUNKS)
+_USUAL_LINES = (
+    ordinary_field(*_SPECIAL),
+    LENGTH_LINE % _NO_FRAMING_YET,
+    rb"[Dd]ate(:)[\t\x20-\x7e]*+\r\n",
+    KEEP_ALIVE + rb"(?(%d)(?!))" % _OLD_VERSION,
+    rb"[Tt]ransfer-[Ee]ncoding:%b ?(chunked)\r\n" % _NO_FRAMING_YET,
+)
+_IS_PLAIN = (
+    rb"(?(%d)(?!))(?(%d)(?!))" % (_OLD_VERSION, _OTHER_LINES)
+    + rb"(?(%d)|(?!))(?(%d)|(?!))" % (_USUAL, _DATE)
+    + rb"(?(%d)|(?(%d)|(?!)))" % (LENGTH, _CHUNKS)
+)
 # This matches a valid status line, and the lines that need no Python. If the rest of the head is
 # valid, it matches that, too. Since the match can end before it, it never backtracks far.
 match_head = re.compile(
-    rb"HTTP/1\.(?:1|(0)) (?:(?=%b)()|)([1-9][0-9]{2})(?: %b)?\r\n(?:%b){0,%d}"
-    rb"(?:(%b+)?(\r\n)(?:(?(1)(?!))(?(7)(?!))(?(2)|(?!))(?(5)|(?!))(?(4)|(?(6)|(?!)))()|)|)"
-    % (
-        _PLAIN_STATUS,
-        TEXT,
-        b"|".join(
-            (
-                ordinary_field(*_SPECIAL),
-                LENGTH_LINE % rb"(?(4)(?!))(?(6)(?!))",
-                rb"[Dd]ate(:)[\t\x20-\x7e]*+\r\n",
-                KEEP_ALIVE + rb"(?(1)(?!))",
-                rb"[Tt]ransfer-[Ee]ncoding:(?(4)(?!))(?(6)(?!)) ?(chunked)\r\n",
-            )
-        ),
-        FIELDS_MAX,
-        FIELD,
-    )
+    rb"HTTP/1\.(?:1|(0)) (?:(?=%b)()|)([1-9][0-9]{2})(?: %b)?\r\n" % (_PLAIN_STATUS, TEXT)
+    + rb"(?:%b){0,%d}" % (b"|".join(_USUAL_LINES), FIELDS_MAX)
+    + rb"(?:(%b+)?(\r\n)(?:%b()|)|)" % (FIELD, _IS_PLAIN)
 ).match
 _find_specials = re.compile(
     rb"\n(?=[CDKTUcdktu])"

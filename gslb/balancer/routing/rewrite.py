@@ -78,10 +78,15 @@ def canonical(name: bytes) -> bytes:
 
 def _lines_named(names: Collection[str]) -> re.Pattern[bytes]:
     """Return a pattern for the lines with these names in any spelling (see `canonical`)."""
-    # Most lines are ruled out by their first letter, which is much faster than ignoring case.
-    initials = {canonical(name.encode())[:1].replace(b"-", b"-" + _PUNCTUATION) for name in names}
-    first = re.escape(b"".join(sorted(one + one.upper() for one in initials))) or b":"
-    return re.compile(rb"\n(?=[%b])(?i:%b):[^\n]*+" % (first, b"|".join(map(_spellings, names))))
+    return re.compile(
+        rb"\n(?=[%b])(?i:%b):[^\n]*+" % (_initials(names), b"|".join(map(_spellings, names)))
+    )
+
+
+def _initials(names: Collection[str]) -> bytes:
+    """Return a class for the first letters. It rules out a line much faster than the names do."""
+    initials = b"".join(canonical(name[:1].encode()) for name in names) or b":"
+    return re.escape(initials.replace(b"-", b"-" + _PUNCTUATION) + initials.upper())
 
 
 def _spellings(name: str) -> bytes:

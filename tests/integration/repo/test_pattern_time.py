@@ -26,6 +26,7 @@ SHORT = 4096  # characters
 SLOW_S = 0.0003  # for so many: only then it is measured how the time grows
 VERY_SLOW_S = 10 * SLOW_S  # then it is measured at once, with shorter texts
 SUSPECTS = 3  # for each pattern
+LIMITS = {"head_bytes_max": 1 << 20}  # arguments that are numbers
 
 
 class Use(NamedTuple):
@@ -51,7 +52,7 @@ class Names(dict[str, Any]):
     word: str | bytes = Unknown("wo(rd")
 
     def __missing__(self, name: str) -> Any:
-        return getattr(builtins, name, self.word)
+        return LIMITS.get(name) or getattr(builtins, name, self.word)
 
 
 def sources() -> dict[str, str]:
