@@ -26,7 +26,9 @@ def held_as_core() -> list[str]:
     [core] = [contract for contract in contracts if contract["name"] == "the core does no I/O"]
     inside = tuple(f"{module}." for module in core["source_modules"])
     shells = tuple(
-        line.partition(" -> ")[0].removesuffix(".*") + "." for line in core["ignore_imports"]
+        line.partition(" -> ")[0].removesuffix(".*") + "."
+        for line in core["ignore_imports"]
+        if line.endswith(" -> *")
     )
     prefixes = {name: f"{dotted(name)}." for name in MODULES}
     return [
