@@ -226,7 +226,8 @@ class ChunkedBody:
                 if not self._payload_only:
                     offset, steps = _skip_chunks(data, offset, steps)
                 if data.startswith(b"0\r\n", offset):
-                    pieces.append(view[forward_from:offset])
+                    if forward_from < offset:
+                        pieces.append(view[forward_from:offset])
                     offset = forward_from = self._end_with_trailers(data, offset + 3, 0, pieces)
                     break
                 if offset < end:

@@ -42,7 +42,7 @@ _SPECIAL = spellings(b"content-length:", b"date:", b"trailer:", *(a + b":" for a
 # login (see `is_connection_challenge`), a 421 may send the request to another region, and a 5xx is
 # counted. An absolute Location may have to be corrected. The most common status skips that search.
 _PLAIN_STATUS = (
-    rb"200 |(?!204|304|401|421)[2-4][0-9]{2} (?!(?:[^\r]++\r\n)+?(?i:location:[ \t]*+http))"
+    rb"200 |(?!204|304|401|421)(?!(?:[^\r]++\r\n)+?(?i:location:[ \t]*+http))[2-4][0-9]{2} "
 )
 
 # The groups of `match_head`. _OTHER_LINES begin with the first that isn't among _USUAL_LINES.

@@ -324,3 +324,7 @@ def test_decoding_can_stop_after_any_part(chunks, read_bytes, trailers):
             assert reframed.endswith(b"0\r\n%b\r\n" % trailers)
     assert (payload, decoder.size_bytes) == (expected, len(expected))
     assert decoder.needs_chunks == bool(trailers)
+
+
+def test_an_empty_body_has_no_payload_that_a_compressor_would_flush():
+    assert ChunkedBody("server", payload_only=True).feed(b"0\r\n\r\n") == ([], 5)

@@ -72,6 +72,14 @@ def test_odd_status_lines_are_not_plain(line):
     assert not is_plain(head(b"Date: x", b"Content-Length: 0", line=line))
 
 
+@pytest.mark.parametrize("line", [b"HTTP/1.1 302 Found", b"HTTP/1.1 302 ", b"HTTP/1.1 201 "])
+def test_an_absolute_location_is_not_plain(line):
+    fields = b"Date: x", b"Content-Length: 0"
+    assert is_plain(head(*fields, b"Location: /a", line=line))
+    assert not is_plain(head(*fields, b"Location: http://a/", line=line))
+    assert not is_plain(head(b"Location: http://a/", *fields, line=line))
+
+
 def test_parse_response_extracts_status_framing_and_connection_options():
     response = parse_response(
         head(b"Connection: X-Hop", b"content-length: 7", line=b"HTTP/1.0 404 Not Found")
