@@ -86,6 +86,10 @@ class _FailureTimer:
         self.began_at = math.inf
         self._failing_s = 0.0
 
+    @property
+    def is_running(self) -> bool:
+        return self._failing_s > 0.0
+
     def update(
         self, score: Score, rule: OutageRule, elapsed_s: float, now: float
     ) -> StayReason | None:
@@ -129,6 +133,15 @@ class OutageDetector:
         has_many = max(len(clients), len(others)) >= large_from(rule)
         return of_many if isinstance(of_many, LargeOutage) and has_many else of_clients
 
+    def lacks_only_time(self, window: SampleWindow, rule: OutageRule, now: float) -> bool:
+        """Whether the failures are those of an outage of `min_networks` networks, however short."""
+        if not self._of_many.is_running:
+            return False
+        finding = self._confirm_of_many(window, rule, now)
+        if isinstance(finding, SmallOutage):
+            return len(finding.clients) >= rule.min_networks
+        return isinstance(finding, LargeOutage)
+
     def _find_of_many(
         self,
         window: SampleWindow,
@@ -148,7 +161,9 @@ class OutageDetector:
         score = Score.of(vote for vote in recent if vote.network not in self._scanners)
         if missing := self._of_many.update(score, rule, elapsed_s, now):
             return StayReason.FEW_NETWORKS if len(failing) < rule.min_networks else missing
+        return self._confirm_of_many(window, rule, now)
 
+    def _confirm_of_many(self, window: SampleWindow, rule: OutageRule, now: float) -> OutageFinding:
         # In a quiet pool, the recent score goes far back, and stays high after a short fault. So
         # confirm it with only the votes since the timer started.
         began_at = self._of_many.began_at

@@ -111,7 +111,6 @@ from gslb.health.passive.spillover_trial import (
     networks_needed,
 )
 from gslb.health.passive.stay import Stay, StayReason, fails_late, needs_reason
-from gslb.model.steering import OutageRule
 from gslb.model.traffic_weights import SpilloverCause
 
 LAST_NETWORKS_MIN = 2  # NETWORKS_MIN falls to this as the pool runs out of clients
@@ -210,8 +209,9 @@ class SpilloverController:
         cause: Why the weight is below 1.
         reason: Why the weight was last cut, or why all clients are kept again.
         is_outage: Whether the fault has been an outage at some time since clients began to leave.
-        is_failing: Whether it has an outage of at least `min_networks` networks, or clients are still
-            away because of one. This moves nobody: it keeps operators from sending more clients here.
+        is_failing: Whether it has an outage of at least `min_networks` networks, even one that
+            hasn't lasted for `outage.for` yet, or clients are still away because of one. This moves
+            nobody: it keeps operators from sending more clients here.
         trial_size: About how many client networks the last trial set out to forward.
         only_networks: Unless empty, only these networks are forwarded. They are the networks of a
             trial that needs no more, or the networks that fail in a small outage.
@@ -310,20 +310,24 @@ class SpilloverController:
             self._step(counted, self.score, elapsed_s, now)
             self.only_networks = self._small.forwarded
             self.trial_size = len(self.only_networks)
-        self._update_failing(finding, evidence.rule, now)
+        self._update_failing(finding, evidence, now)
         return self._find_stay(counted, finding, now) if needs_reason(evidence.here, now) else None
 
-    def _update_failing(self, finding: OutageFinding, rule: OutageRule, now: float) -> None:
+    def _update_failing(self, finding: OutageFinding, evidence: PoolEvidence, now: float) -> None:
+        rule = evidence.rule
+        had_outage = now - self._failing_at <= FAILING_GAP_S
         # The few requests that stay during a move are too few for an outage.
         is_fault = self.cause in {SpilloverCause.ERRORS, SpilloverCause.SLOW}
         if (
             isinstance(finding, LargeOutage)
             or (isinstance(finding, SmallOutage) and len(finding.clients) >= rule.min_networks)
-            or (self.is_failing and self.phase is not Phase.KEEPING and is_fault)
+            or (had_outage and self.phase is not Phase.KEEPING and is_fault)
         ):
             self._failing_at = now
         # At a moderate error rate, single seconds look fine by chance.
-        self.is_failing = now - self._failing_at <= FAILING_GAP_S
+        has_outage = now - self._failing_at <= FAILING_GAP_S
+        # Shorter failures count only while they last, because they may be those of a restart.
+        self.is_failing = has_outage or self._outage.lacks_only_time(evidence.here, rule, now)
 
     def _must_ignore_refusals(self, evidence: PoolEvidence, now: float) -> bool:
         """Whether clients have left because of a fault, and the last ones here still fail.

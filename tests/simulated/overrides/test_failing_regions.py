@@ -97,8 +97,9 @@ def test_the_last_region_that_serves_its_requests_is_not_taken_out(new_cluster):
         ({"has_redis": False}, 1),
         ({"spillover": "off"}, 1),
         ({"networks": 3, "outage": {"min_networks": 2}}, 1),
+        ({"networks": 3, "outage": {"min_networks": 2}, "spillover": "off"}, 1),
     ],
-    ids=["all", "some", "no Redis", "no spillover", "three offices"],
+    ids=["all", "some", "no Redis", "no spillover", "three offices", "offices, no spillover"],
 )
 def test_the_refusal_lasts_as_long_as_the_outage(new_cluster, options, error_share):
     cluster = serve(new_cluster, **options)
@@ -111,6 +112,25 @@ def test_the_refusal_lasts_as_long_as_the_outage(new_cluster, options, error_sha
     cluster.until(lambda: may_drain(cluster), RETURN_S, poll_s=5)
     exit_code, output = run(cluster, "drain dublin")
     assert (exit_code, "warning" in output, "not checked" in output) == (0, False, False), output
+
+
+@pytest.mark.parametrize("spillover", ["outage", "off"])
+def test_the_refusal_does_not_wait_for_the_duration_of_an_outage(new_cluster, spillover):
+    cluster = serve(new_cluster, spillover=spillover, outage={"for": "30s"})
+    fail(cluster, "virginia")
+    cluster.wait(8)
+    for _ in range(15):
+        assert not may_drain(cluster)
+        cluster.wait(2)
+
+
+def test_the_errors_of_a_restart_refuse_a_drain_only_briefly(new_cluster):
+    cluster = serve(new_cluster)
+    fail(cluster, "virginia")
+    cluster.until(lambda: not may_drain(cluster), 8, poll_s=1)
+    fail(cluster, "virginia", 0)
+    cluster.wait(5)
+    assert may_drain(cluster)
 
 
 @pytest.mark.parametrize(
@@ -221,11 +241,19 @@ def test_without_spillover_the_page_also_has_the_command_that_moves_the_clients(
     assert failures_in(cluster, 10) < 0.1
 
 
-def test_monitors_that_ask_an_idle_standby_for_a_broken_url_refuse_nothing(new_cluster):
-    cluster = serve(new_cluster, homes=["dublin"])
+@pytest.mark.parametrize(
+    "service",
+    [{}, {"spillover": "off"}, {"steering": ["failover"], "failback": "manual"}],
+    ids=["default", "no spillover", "manual failback"],
+)
+def test_monitors_that_ask_an_idle_standby_for_a_broken_url_refuse_nothing(new_cluster, service):
+    cluster = serve(new_cluster, homes=["dublin"], **service)
     for name in cluster.topology.servers:
         cluster.programs[name].statuses["/broken"] = 500
-    start_crowds(cluster, Crowd("virginia", 1, from_s=0, networks=6, paths=("/broken",)))
+    monitors = Crowd(
+        "virginia", 1, from_s=0, networks=6, paths=("/broken",), front_door="virginia-a"
+    )
+    start_crowds(cluster, monitors)
     for _ in range(30):
         cluster.wait(3)
         assert may_drain(cluster)
