@@ -315,19 +315,17 @@ class SpilloverController:
 
     def _update_failing(self, finding: OutageFinding, evidence: PoolEvidence, now: float) -> None:
         rule = evidence.rule
-        had_outage = now - self._failing_at <= FAILING_GAP_S
         # The few requests that stay during a move are too few for an outage.
         is_fault = self.cause in {SpilloverCause.ERRORS, SpilloverCause.SLOW}
         if (
             isinstance(finding, LargeOutage)
             or (isinstance(finding, SmallOutage) and len(finding.clients) >= rule.min_networks)
-            or (had_outage and self.phase is not Phase.KEEPING and is_fault)
+            or (self.is_failing and self.phase is not Phase.KEEPING and is_fault)
+            or self._outage.lacks_only_time(evidence.here, rule, now)
         ):
             self._failing_at = now
         # At a moderate error rate, single seconds look fine by chance.
-        has_outage = now - self._failing_at <= FAILING_GAP_S
-        # Shorter failures count only while they last, because they may be those of a restart.
-        self.is_failing = has_outage or self._outage.lacks_only_time(evidence.here, rule, now)
+        self.is_failing = now - self._failing_at <= FAILING_GAP_S
 
     def _must_ignore_refusals(self, evidence: PoolEvidence, now: float) -> bool:
         """Whether clients have left because of a fault, and the last ones here still fail.
