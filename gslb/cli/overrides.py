@@ -31,11 +31,12 @@ from gslb.control.overrides.models import (
     DrainCost,
     DrainReport,
     DrainStatus,
+    Effect,
     OverrideList,
     OverrideRequest,
-    RegionRisks,
 )
 from gslb.control.overrides.preview_responses import OverridePreview
+from gslb.control.overrides.wording import cost_effects, risk_effects, safety_effects
 from gslb.errors import GslbError
 from gslb.health.overrides import PERCENT_MAX, ActiveOverride, matches, weight_action
 from gslb.model import NodeId, OverrideTarget
@@ -110,7 +111,7 @@ override_options = together(
 @click.option(
     "--dry-run",
     is_flag=True,
-    help="Only report whether the drain is safe, who would have to log in again, and which names can't move.",
+    help="Only report whether the drain is safe, who would move, and who would have to log in again.",
 )
 @override_options
 def drain(**options: Any) -> int:
@@ -126,7 +127,7 @@ def drain(**options: Any) -> int:
     target, wait_s = options["target"], options["wait_s"]
     skips_check = options["break_glass"] or options["dry_run"]
     if wait_s and OverrideTarget.parse(target).server and not skips_check:
-        # An edge doesn't know the states of servers, so its safety rules can't check this.
+        # The safety rules keep the last server only while other regions fail.
         urls = node_urls(options["directory"], options["node"])
         began_at = time.monotonic()
         if not wait_for_servers(urls, target, "spare", began_at + min(wait_s, SPARE_WAIT_S)):
@@ -247,7 +248,7 @@ def _override(
     if dry_run:
         return _dry_run(cost_node, urls, body, cost, as_json=as_json)
     if not as_json:
-        _print_cost(cost)
+        _print_effects(cost_effects(cost))
 
     body["author"] = client.operator()
     responses, refusing = _send(urls, body, skip_unaware=not node)
@@ -334,17 +335,12 @@ def print_result(responses: Responses[OverrideList], action: str, target: str) -
     render.print_grouped(texts)
     # The later nodes may have learned of the override from the first, and then see no change.
     if risks := next((response.risks for response in responses.received.values()), None):
-        _print_risks(risks, "gets")
+        _print_effects(risk_effects(risks))
 
 
-def _print_risks(risks: RegionRisks, verb: str) -> None:
-    for region, services in risks.failing.items():
-        echo(f"warning: {region} {verb} clients, and fails the requests for {some_names(services)}")
-    if risks.unchecked:
-        echo(
-            f"not checked: whether requests succeed in {some_names(risks.unchecked)}, "
-            "because the node has no report of recent ones"
-        )
+def _print_effects(effects: Iterable[Effect]) -> None:
+    for effect in effects:
+        echo(f"warning: {effect.text}" if effect.level == "danger" else effect.text)
 
 
 def _drain_cost(
@@ -390,18 +386,26 @@ def _dry_run(
 ) -> int:
     """Print what a node expects of a drain. The exit code is 2 if a safety rule would refuse it."""
     preview = _preview([urls[name], *(urls[other] for other in urls if other != name)], body)
-    violation, risks = "" if body.get("break_glass") else preview.violation, preview.risks
+    break_glass = bool(body.get("break_glass"))
+    violation = "" if break_glass else preview.violation
+    effects = preview.effects
+    if not preview.summary:  # the node has an earlier version, and sends no words
+        effects = [*safety_effects(preview, break_glass=break_glass), *cost_effects(cost)]
 
     def print_text(_: object) -> None:
-        if violation:
-            echo(f"The drain would be refused: {violation}")
-        else:
-            _print_risks(risks, "would get")
-        _print_cost(cost)
-        if not (cost.lost_logins or violation):
-            echo("no user is expected to have to log in again")
+        if preview.summary:
+            echo(preview.summary)
+        _print_effects(effects)
+        if preview.basis:
+            echo(preview.basis)
 
-    result = json_fields(cost) | {"violation": violation, "risks": risks}
+    result = json_fields(cost) | {
+        "violation": violation,
+        "risks": preview.risks,
+        "summary": preview.summary,
+        "basis": preview.basis,
+        "effects": effects,
+    }
     show({name: result}, print_text, as_json=as_json)
     return EXIT_ERROR if violation else EXIT_OK
 
@@ -416,31 +420,6 @@ def _preview(urls: Sequence[AdminUrl], body: Mapping[str, object]) -> OverridePr
         except (client.NodeRefused, client.NodeUnreachable) as error:
             errors.append(error)
     raise errors[0]
-
-
-def _print_cost(cost: DrainCost) -> None:
-    """Print which names can't move, and who will have to log in again."""
-    if cost.stranded_names:
-        echo(f"no other region can serve {some_names(cost.stranded_names)}; see `gslb zone claims`")
-    if cost.moved_services:
-        echo(
-            f"{some_names(cost.moved_services)}: sessions move at once, because the failback is "
-            "manual. A region's drain with --sessions-until lets them go on writing there."
-        )
-    losses = cost.lost_logins
-    for loss in losses:
-        users = "its users"
-        if loss.networks:
-            noun = "networks" if loss.networks > 1 else "network"
-            users = f"users from about {loss.networks} {noun}"
-        echo(f"{loss.region}: {users} will have to log in again: {loss.reason}")
-    if any(loss.networks for loss in losses):
-        echo("These are the networks that DNS sees: one may be a resolver with many users.")
-    if losses:
-        echo(
-            "Logins that all regions can read are not affected; see docs/howto/sessions.md for the "
-            "others."
-        )
 
 
 def _undo_command(action: str, target: str) -> str:

@@ -539,10 +539,17 @@ class Components:
             self.what_if.facts,
             self.overrides,
             OverridePreviews(
-                plans, self.what_if, self._client_map, self._cluster, self._drain_costs
+                context,
+                plans,
+                members,
+                self.what_if,
+                self._client_map,
+                self._cluster,
+                self._drain_costs,
             ),
             self.serving,
             leaders=self.leaders.known,
             remote_servers=self._server_tables.servers_elsewhere,
+            server_tables=self._server_tables.fetch,
             failing=self.what_if.failing,
         )

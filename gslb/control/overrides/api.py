@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 
 from gslb.admin.handlers import Operations
@@ -13,17 +14,19 @@ from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.models import OverrideList, OverrideRequest, RegionRisks
 from gslb.control.overrides.preview_responses import OverridePreview
 from gslb.control.overrides.previews import OverridePreviews
-from gslb.control.overrides.requests import override_for
 from gslb.control.overrides.resolution import Facts
 from gslb.control.overrides.safety import (
     FailingServices,
     SafetyCheck,
     last_node_violation,
-    with_lost_pools,
 )
+from gslb.control.overrides.server_outlook import TABLE_LAG_S, ServerOutlook, Tables
 from gslb.control.overrides.validation import OverrideValidator
+from gslb.control.overrides.wording import in_words, risk_effects
 from gslb.control.plans.component import Plans
+from gslb.control.traffic.server_table import ServerRows
 from gslb.errors import ChangeRefused
+from gslb.health.overrides import Drain, action_of, matches
 from gslb.model import Leadership, OverrideTarget
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -42,6 +45,7 @@ class OverrideApi(Component):
         leaders: Returns the leader of each service that has one.
         remote_servers: Returns the servers of other regions as `region/pool/server`, or None if an
             override from this node wouldn't reach them.
+        server_tables: Fetches the tables of a region's nodes, which may take some seconds.
         failing: Returns what the regions report about their requests: see `WhatIf.failing`.
     """
 
@@ -56,6 +60,7 @@ class OverrideApi(Component):
         *,
         leaders: Callable[[], Mapping[str, Leadership]],
         remote_servers: Callable[[], Sequence[str] | None],
+        server_tables: Callable[[str], Awaitable[Mapping[str, ServerRows]]],
         failing: Callable[[], FailingServices],
     ) -> None:
         self._context = context
@@ -66,6 +71,7 @@ class OverrideApi(Component):
         self._serving = serving
         self._leaders = leaders
         self._remote_servers = remote_servers
+        self._server_tables = server_tables
         self._failing = failing
 
     def add_routes(self, api: Operations) -> None:
@@ -77,75 +83,98 @@ class OverrideApi(Component):
         return OverrideList(self._control.describe().overrides, self._control.overrides.refused)
 
     async def _preview(self, body: OverrideRequest) -> OverridePreview:
-        request, violation = self.check(body)
-        as_standby = violation and self.check(body, ignores_leaders=True)[1]
-        preview = await self._previews.preview(request, self._control.after(request), violation)
-        return replace(preview, violation_as_standby=as_standby or "", risks=self._risks(request))
+        request = self._validate(body)
+        servers = await self._fetch_servers(request)
+        violation = self._violation(request, servers, self._leaders())
+        as_standby = violation and self._violation(request, servers, {})
+        new, proposed = self._control.after(request)
+        verdict = OverridePreview(
+            target=request.target,
+            action=action_of(new),
+            allowed=not violation,
+            violation=violation or "",
+            violation_as_standby=as_standby or "",
+            risks=self._risks(request, servers),
+        )
+        return in_words(await self._previews.complete(verdict, request, proposed, servers), request)
 
     async def _change(self, body: OverrideRequest) -> OverrideList:
-        response = self.apply(body)
+        # The states of servers matter only while another region fails. At other times, and for the
+        # servers of the failing region, a change must not wait for them.
+        region = OverrideTarget.parse(body.target).region
+        is_critical = any(own for name, own in self._failing().items() if name != region)
+        servers = None
+        if is_critical and (body.undo or not body.is_removal):
+            servers = await self._fetch_servers(self._validate(body))
+        response = self.apply(body, servers)
         if not body.lease:  # the next renewal restores a lease
             await self._context.directory.wait_before_response("overrides")
         return response
 
-    def apply(self, body: OverrideRequest) -> OverrideList:
+    def apply(self, body: OverrideRequest, servers: ServerOutlook | None = None) -> OverrideList:
         """Set or remove an override, and return all active ones.
 
         Raises:
             ChangeRefused: The change is invalid, or breaks a safety rule without `break_glass`.
         """
-        request, violation = self.check(body)
+        request = self._validate(body)
+        servers = servers or self._outlook({})
+        violation = self._violation(request, servers, self._leaders())
         # Renewals are checked, too, so a lease ends when the other regions no longer suffice.
         if violation and not body.break_glass:
             remedy = "" if body.lease else "; --break-glass ignores this rule, and is recorded"
             raise ChangeRefused(violation + remedy, 409, "target")
-        risks = None if body.lease else self._risks(request)
-        self._control.apply(request, violation)
-        return replace(self._list_overrides(), risks=risks)
+        risks = None if body.lease else self._risks(request, servers)
+        change_id = self._control.apply(request, violation)
+        effects = [*risk_effects(risks)] if risks else []
+        return replace(self._list_overrides(), risks=risks, effects=effects, change_id=change_id)
 
-    def _risks(self, request: OverrideRequest) -> RegionRisks:
-        return self._safety_check(request, self._facts(), {}).risks()
-
-    def _safety_check(
-        self, request: OverrideRequest, facts: Facts, leaders: Mapping[str, Leadership]
-    ) -> SafetyCheck:
-        config = self._plans.config
-        proposed = self._control.after(request)
-        if OverrideTarget.parse(request.target).pool:
-            facts = replace(facts, overrides=with_lost_pools(config, facts.plan, facts.overrides))
-            proposed = with_lost_pools(config, facts.plan, proposed)
-        return SafetyCheck(facts, proposed, safety_rules(config), leaders, self._failing())
-
-    def check(
-        self, body: OverrideRequest, *, ignores_leaders: bool = False
-    ) -> tuple[OverrideRequest, str | None]:
-        """Return the request with its normalized target, and the safety rule that it would break.
-
-        Raises:
-            ChangeRefused: The change is invalid.
-        """
-        config = self._plans.config
+    def _validate(self, body: OverrideRequest) -> OverrideRequest:
+        """Return the request with its normalized target. Raises ChangeRefused if it is invalid."""
         facts = self._facts()
         validator = OverrideValidator(
             node=self._context.node,
             region=self._context.region,
             plan=facts.plan,
-            has_node_keys=bool(config.node_keys),
+            has_node_keys=bool(self._plans.config.node_keys),
             active=facts.overrides,
             remote_servers=self._remote_servers(),
             claims=facts.claims,
             nodes=self._serving.nodes(),
         )
-        target = validator.validate(body)
-        request = body.model_copy(update={"target": str(target)})
-        if request.target in validator.nodes and body.action == "drain":
-            reports = self._serving.reports(target.region, time.monotonic())
-            return request, last_node_violation(request.target, reports, facts.overrides)
+        return body.model_copy(update={"target": str(validator.validate(body))})
 
-        # A drill that forwards clients ends with a drain, so it must be as safe as that.
-        tested = (
-            request.model_copy(update={"action": "drain"}) if body.action == "forward" else request
-        )
-        leaders = {} if ignores_leaders else self._leaders()
-        safety = self._safety_check(tested, facts, leaders)
-        return request, safety.violation(override_for(tested))
+    async def _fetch_servers(self, request: OverrideRequest) -> ServerOutlook:
+        """Return the outlook with the tables of the regions whose servers a request names."""
+        target = OverrideTarget.parse(request.target)
+        names_servers = target.pool and request.target not in self._serving.nodes()
+        balancers = self._plans.config.balancers if names_servers else ()
+        regions = [name for name in balancers if matches(target.region, name)]
+        tables = await asyncio.gather(*map(self._server_tables, regions))
+        return self._outlook(dict(zip(regions, tables, strict=True)))
+
+    def _outlook(self, tables: Tables) -> ServerOutlook:
+        recent = self._control.recent_states(TABLE_LAG_S)
+        return ServerOutlook(self._plans.config, self._plans.plan, tables, recent)
+
+    def _violation(
+        self, request: OverrideRequest, servers: ServerOutlook, leaders: Mapping[str, Leadership]
+    ) -> str | None:
+        """Return the safety rule that a valid request would break."""
+        if request.action == "forward":  # a drill that forwards clients ends with a drain
+            request = request.model_copy(update={"action": "drain"})
+        facts = self._facts()
+        new, proposed = self._control.after(request)
+        target = new.parsed_target
+        if request.target in self._serving.nodes() and isinstance(new, Drain):
+            reports = self._serving.reports(target.region, time.monotonic())
+            return last_node_violation(request.target, reports, facts.overrides)
+        if target.pool:
+            facts = replace(facts, overrides=servers.with_lost_pools(facts.overrides))
+            proposed = servers.with_lost_pools(proposed)
+        rules = safety_rules(self._plans.config)
+        return SafetyCheck(facts, proposed, rules, leaders, self._failing()).violation(new)
+
+    def _risks(self, request: OverrideRequest, servers: ServerOutlook) -> RegionRisks:
+        before, after = servers.predict(self._facts(), self._control.after(request).active)
+        return SafetyCheck(before, after.overrides, (), {}, self._failing(), after.evidence).risks()

@@ -31,7 +31,8 @@ from gslb.control.overrides.models import (
     OverridesStatus,
 )
 from gslb.control.overrides.problems import forced_up, forgotten_overrides
-from gslb.control.overrides.requests import apply_request
+from gslb.control.overrides.requests import Proposal, apply_request
+from gslb.control.overrides.undo import UndoLog
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import (
@@ -105,6 +106,7 @@ class OverrideControl(Component):
         self._evaluate = evaluate
         self._failing_checks = failing_checks
         self.overrides = Overrides(context.node)
+        self._undo_log = UndoLog()
         context.directory.restore("overrides", self._restore)
         # The result of `_by_server`, with the inputs from which it was computed.
         self._server_cache: tuple[object, ServerOverrides] = None, ServerOverrides({}, {})
@@ -127,32 +129,51 @@ class OverrideControl(Component):
 
     # Changes
 
-    def apply(self, request: OverrideRequest, violation: str | None = None) -> None:
+    def apply(self, request: OverrideRequest, violation: str | None = None) -> str | None:
         """Set, renew or remove an override, save it, and make a new Status.
 
         Args:
             request: As OverrideApi has checked it, with its normalized target.
             violation: The safety rule that the operator breaks with it, if any.
 
+        Returns:
+            `OverrideList.change_id`.
+
         Raises:
             ChangeRefused: See `apply_request`.
         """
-        before = dict(self.overrides.entries)
         now_ms = self._context.now_ms()
-        for change in apply_request(self.overrides, request, now_ms, breaks_glass=bool(violation)):
-            if not is_renewal(change, before.get(change.key)):
-                self._emit_change(change, violation)
+        before = {key: one for key, one in self.overrides.entries.items() if one.is_active(now_ms)}
+        changes = apply_request(
+            self.overrides, request, now_ms, breaks_glass=bool(violation), undo_log=self._undo_log
+        )
+        for change in changes:
+            if self._is_news(change, before.get(change.key)):
+                # A restored override keeps its author, but the event names who has restored it.
+                author = request.author if request.undo else ""
+                self._emit_change(replace(change, author=author or change.author), violation)
         self._save()
         self._evaluate()  # the operator's override counts at once
+        if request.is_removal or request.lease:
+            return None
+        return self._undo_log.add(changes[0], before.get(changes[0].key))
 
-    def after(self, request: OverrideRequest) -> list[Override]:
-        """Return the overrides that would be active after `apply`, or raise what that would."""
+    def _is_news(self, change: Override, old: Override | None) -> bool:
+        """Whether the history should have a change that replaces the active override `old`."""
+        if old is None and isinstance(change, Removal):
+            # The tombstone is stored all the same. If this node doesn't hear the others, it may end
+            # an override that only they know.
+            return not self._members.knows_enough(time.monotonic())
+        return not is_renewal(change, old)
+
+    def after(self, request: OverrideRequest) -> Proposal:
+        """Return what `apply` would do, or raise what that would."""
         now_ms = self._context.now_ms()
         copy = Overrides(self._context.node)
         copy.suspended = self.overrides.suspended
         copy.merge_entries(self.overrides.entries.values(), now_ms)
-        apply_request(copy, request, now_ms)
-        return copy.active(now_ms)
+        override, *_ = apply_request(copy, request, now_ms, undo_log=self._undo_log)
+        return Proposal(override, copy.active(now_ms))
 
     def apply_pause(self, pause: ServicePause) -> None:
         """Like `apply`, for a step of a pause that PauseApi has checked."""
@@ -340,6 +361,16 @@ class OverrideControl(Component):
     def active(self) -> list[Override]:
         """Return the active overrides, the oldest first."""
         return self.overrides.active(self._context.now_ms())
+
+    def recent_states(self, within_s: float) -> list[Override]:
+        """Return the entries for states that are active, or have ended within this time."""
+        now_ms = self._context.now_ms()
+        return [
+            one
+            for one in self.overrides.entries.values()
+            if one.key == (one.target, STATE_SLOT)
+            if one.is_active(now_ms) or now_ms - max(one.since_ms, one.expires_ms) < 1000 * within_s
+        ]
 
     def by_region(self) -> dict[str, StateOverride]:
         """Return the override that sets the state of each region, for those that have one."""

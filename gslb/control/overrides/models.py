@@ -88,6 +88,17 @@ class OverrideRequest(StrictModel):
     has_passed: Annotated[
         bool, doc("with `lease` and `auto`: the sessions that began in other regions stay there")
     ] = False
+    undo: Annotated[
+        Annotated[str, MinLen(1), MaxLen(40)] | None,
+        doc(
+            "with `auto`: the `change_id` of an override, which is removed, while the one that it "
+            "replaced is restored. The status is 409 if the target has changed since"
+        ),
+    ] = None
+
+    @property
+    def is_removal(self) -> bool:
+        return self.action == "auto" or (self.action == "weight" and self.percent is None)
 
 
 class ServerWaitQuery(QueryModel):
@@ -131,12 +142,24 @@ class RegionRisks:
 
 
 @dataclass(frozen=True, slots=True)
+class Effect:
+    """Something that an operator should know about an override."""
+
+    level: Annotated[str, doc("`refusal`, `danger`, `warning`, `unknown`, `note` or `ok`")]
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
 class OverrideList:
     """The active overrides, the oldest first."""
 
     overrides: Sequence[ActiveOverride]
     refused: Annotated[int, doc("the number of invalid overrides that this node has ignored")] = 0
     risks: Annotated[RegionRisks | None, doc("those of the change; null without one")] = None
+    effects: Annotated[Sequence[Effect], doc("the `risks` in words")] = ()
+    change_id: Annotated[
+        str | None, doc("for `undo` at this node; null unless an override without a lease was set")
+    ] = None
 
 
 @dataclass(frozen=True, slots=True, order=True)

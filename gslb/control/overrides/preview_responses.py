@@ -6,8 +6,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Annotated
 
-from gslb.control.overrides.models import LostLogins, MovedServices, RegionRisks, StrandedNames
+from gslb.control.overrides.models import (
+    Effect,
+    LostLogins,
+    MovedServices,
+    RegionRisks,
+    StrandedNames,
+)
 from gslb.control.status.client_groups import ClientGroup, Measured
+from gslb.health.overrides import ActiveOverride
 from gslb.model.keys import doc
 
 
@@ -33,9 +40,15 @@ class OverridePreview:
     violation_as_standby: Annotated[str, doc("the same, if the target led no service")] = ""
     moved_share: Annotated[
         float | None,
-        doc("the share of all clients that would change regions; null for a pool or a server"),
+        doc(
+            "the share of all clients that would change regions; "
+            "null for a node, and for a pool or a server without an effect on its region"
+        ),
     ] = None
     measured: Measured = False
+    weighted_by_traffic: Annotated[
+        bool, doc("whether services count by their requests in the shares, or else equally")
+    ] = False
     locations: Annotated[
         Sequence[ClientGroup], doc("the locations of clients, as in `GET /clients`")
     ] = ()
@@ -44,3 +57,13 @@ class OverridePreview:
     stranded_names: StrandedNames = ()
     moved_services: MovedServices = ()
     risks: RegionRisks = field(default_factory=RegionRisks)
+    replaces: Annotated[Sequence[ActiveOverride], doc("the overrides that it would end")] = ()
+    emptied_pools: Annotated[
+        Sequence[str], doc("each `region/pool` that would lose its last usable server")
+    ] = ()
+    summary: Annotated[str, doc("who would move, in one sentence")] = ""
+    basis: Annotated[str, doc("what the shares count; empty if no client would move")] = ""
+    effects: Annotated[Sequence[Effect], doc("the other effects in words, the worst first")] = ()
+    command: Annotated[
+        str, doc("the command that makes this change; empty if it is refused, or changes nothing")
+    ] = ""

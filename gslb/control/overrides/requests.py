@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TypedDict, assert_never
+from typing import NamedTuple, TypedDict, assert_never
 
 from gslb.common.lww_map import Stamp
 from gslb.control.overrides.leases import leased
 from gslb.control.overrides.models import OverrideRequest
+from gslb.control.overrides.undo import UndoLog
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import (
     STATE_SLOT,
@@ -35,15 +36,29 @@ class _Common(TypedDict):
     lease_id: str | None
 
 
+class Proposal(NamedTuple):
+    """The entry that a request would add, and the overrides that would then be active."""
+
+    override: Override
+    active: list[Override]
+
+
 def apply_request(
-    overrides: Overrides, request: OverrideRequest, now_ms: int, *, breaks_glass: bool = False
+    overrides: Overrides,
+    request: OverrideRequest,
+    now_ms: int,
+    *,
+    breaks_glass: bool = False,
+    undo_log: UndoLog | None = None,
 ) -> list[Override]:
     """Add what a valid request asks for to `overrides`, and return it, the requested one first.
 
     Raises:
         ChangeRefused: There are too many overrides, this one would end a hold unnoticed, or it is a
-            lease that can't begin or continue.
+            lease that can't begin or continue, or an `undo` that `undo_log` refuses.
     """
+    if request.undo and undo_log is not None:
+        return _add(overrides, [undo_log.reversal(request, overrides, now_ms)], now_ms)
     current = overrides.entries.get((request.target, STATE_SLOT))
     if current is not None and current.stamp in overrides.suspended:
         current = None
@@ -65,6 +80,10 @@ def apply_request(
             if isinstance(hold, Hold) and hold.parsed_target.service
             if hold.parsed_target.region == request.target
         ]
+    return _add(overrides, changes, now_ms)
+
+
+def _add(overrides: Overrides, changes: list[Override], now_ms: int) -> list[Override]:
     try:
         for change in changes:
             overrides.add(change, now_ms)

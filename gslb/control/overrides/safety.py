@@ -11,9 +11,6 @@ from functools import cached_property
 from typing import NamedTuple
 
 from gslb.common.text import some_names
-from gslb.config.schema.config import Config
-from gslb.config.schema.pool import PoolSection
-from gslb.config.validate.access_notes import RouteTable
 from gslb.control.overrides.models import RegionRisks
 from gslb.control.overrides.resolution import Facts, resolve
 from gslb.control.problems.stays import DrainedSpare
@@ -26,7 +23,6 @@ from gslb.health.overrides import (
     SafetyRule,
     TakeOut,
     Weight,
-    matches,
     states_in,
     stops_clients,
     violated_rule,
@@ -38,7 +34,6 @@ from gslb.model import (
     Factor,
     Leadership,
     OverrideTarget,
-    Plan,
     RegionStatus,
     State,
     Status,
@@ -50,6 +45,7 @@ from gslb.model.steering import ClaimReadiness, Claims, RegionClaim, Service
 from gslb.steering.claims import with_claim
 from gslb.steering.restrictions import fenced_groups, follows_leader
 from gslb.steering.spillover import zero_weight_regions
+from gslb.steering.traffic_weight import WeightEvidence
 
 # By region: the services with an outage there (rule 24). A region without a fresh report, or
 # without requests, is missing.
@@ -159,6 +155,7 @@ class SafetyCheck:
         rules: The key `safety` of the configuration.
         leaders: The leaders, by service.
         failing: What the regions report about their requests. Their checks may pass all the same.
+        proposed_evidence: What takes the place of `facts.evidence`, if the override changes that.
     """
 
     facts: Facts
@@ -166,11 +163,13 @@ class SafetyCheck:
     rules: Sequence[SafetyRule]
     leaders: Mapping[str, Leadership]
     failing: FailingServices
+    proposed_evidence: Mapping[str, WeightEvidence] | None = None
 
     def violation(self, new: Override) -> str | None:
         """Return the message of the first rule that this override would break, if any.
 
-        Overrides of single servers never break one.
+        For a pool or a server, both sets of overrides must be those of `with_lost_pools`. So a
+        server's override breaks a rule only if it is the last usable one, and its pool's would.
         """
         target = new.parsed_target
         if target.pool or not stops_clients(new):
@@ -223,7 +222,8 @@ class SafetyCheck:
 
     @cached_property
     def _after(self) -> _Exclusions:
-        return _Exclusions(replace(self.facts, overrides=self.proposed))
+        evidence = self.proposed_evidence or self.facts.evidence
+        return _Exclusions(replace(self.facts, overrides=self.proposed, evidence=evidence))
 
     def _claims_against_drain(self, target: OverrideTarget) -> dict[str, Claims]:
         """Return the claims that may block a drain, by name.
@@ -379,44 +379,6 @@ class SafetyCheck:
                 claimants = {claim.region for claim in claims}
                 regions = tuple(region for region in service.regions if region.name in claimants)
                 yield replace(service, name=name, regions=regions)
-
-
-def with_lost_pools(config: Config, plan: Plan, overrides: Sequence[Override]) -> list[Override]:
-    """Add a drain of each `service@region` whose main route has lost all servers to these overrides.
-
-    The main route is the one for any path. The region then forwards its requests, as if the service
-    were drained there. An edge doesn't know the states of servers, so this considers only the
-    overrides of whole pools.
-    """
-    targets = [one.parsed_target for one in overrides if stops_clients(one)]
-    patterns = [one for one in targets if one.pool and (not one.server or {*"*?"} & {*one.server})]
-    lost = set[str]()
-    for region, balancer in config.balancers.items() if patterns else ():
-        stopped = {
-            name
-            for name, pool in balancer.pools.items()
-            if any(_stops_pool(one, f"{region}/{name}", pool) for one in patterns)
-        }
-        if not stopped:
-            continue
-        table = RouteTable(balancer, plan.regions[region], plan.services)
-        for name in plan.services:
-            samples = [one for one in table.of_host(name) if one.pools]
-            main = [one for one in samples if one.takes_any] or samples
-            routes = [table.route_for(one, name) for one in main]
-            if routes and all(one and one.pools and stopped >= {*one.pools} for one in routes):
-                lost.add(service_key(name, region))
-    return [*overrides, *(Drain(target=key, stamp=(0, 0, "")) for key in sorted(lost))]
-
-
-def _stops_pool(pattern: OverrideTarget, name: str, pool: PoolSection) -> bool:
-    """Whether a pattern matches all servers of the pool `region/pool`, as far as the files tell."""
-    if not matches(f"{pattern.region}/{pattern.pool}", name):
-        return False
-    if pattern.server in {"", "*"}:
-        return True
-    is_known = bool(pool.servers) and not pool.discovery
-    return is_known and all(matches(pattern.server, server.name) for server in pool.servers)
 
 
 def drained_spares(

@@ -61,8 +61,9 @@ class OverrideValidator:
         _check_lease(change)
         if change.action == "forward":
             self._check_forward(change)
-        is_removal = change.action == "auto" or (change.action, change.percent) == ("weight", None)
-        if is_removal and not change.lease:
+        if change.undo and (change.action != "auto" or change.lease):
+            raise ChangeRefused("`undo` needs the action `auto`, and no lease", 400, "undo")
+        if change.is_removal and not change.lease:
             self._check_removal(target)
         elif str(target) in self.nodes:
             self._check_node(target, change)

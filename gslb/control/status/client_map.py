@@ -40,6 +40,9 @@ SAMPLE_SIZE = 400  # subnets that represent all clients if none are known
 # About this many subnets are steered for a map. Locations share them by size, and each gets at least one.
 HASH_SAMPLES = 100
 
+# The name of a service, several names with weights whose sum is 1, or None for all services.
+Selection = str | Mapping[str, float] | None
+
 
 @dataclass(frozen=True, slots=True)
 class ClientMapResponse:
@@ -104,7 +107,7 @@ def client_groups(
     networks: Mapping[int, int],
     before: Status,
     now: Status,
-    service: str | None = None,
+    service: Selection = None,
 ) -> list[ClientGroup]:
     """Find the regions that the clients at each location get under two Statuses.
 
@@ -114,7 +117,7 @@ def client_groups(
         networks: The result of `group_by_location`.
         before: The earlier Status.
         now: The later Status.
-        service: The name of a service, or None for all services.
+        service: The services to steer.
     """
     located = _located(list(networks), locator)
     units = [unit for unit, _ in located]
@@ -142,10 +145,11 @@ def client_groups(
     ]
 
 
-def _weighted_services(plan: Plan, name: str | None) -> list[tuple[Service, float]]:
+def _weighted_services(plan: Plan, selection: Selection) -> list[tuple[Service, float]]:
     """Return the services to evaluate, with weights. One represents all that are steered alike."""
-    if name is not None:
-        return [(plan.services[name], 1.0)]
+    if selection is not None:
+        weights = {selection: 1.0} if isinstance(selection, str) else selection
+        return [(plan.services[name], weight) for name, weight in weights.items()]
     services = [service for service in plan.services.values() if not service.home]
     counts = Counter(steered_by(service) for service in services).most_common(KINDS_MAX)
     representatives = {steered_by(service): service for service in reversed(services)}

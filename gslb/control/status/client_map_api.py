@@ -27,6 +27,7 @@ from gslb.control.status.client_map import (
     ClientMapResponse,
     ConfiguredService,
     ConfiguredServices,
+    Selection,
     client_groups,
     evenly_spread,
     group_by_location,
@@ -174,11 +175,13 @@ class ClientMap(Component):
                 maps[key] = await snapshot.timed(partial(_map, plan, networks, *statuses, service))
             return maps[key]
 
-    async def preview(self, before: Status, after: Status) -> ClientMapResponse:
-        """Find the regions that the clients of all services get with each of two Statuses."""
-        inputs = self._plans.plan, self._networks(), before, after
+    async def preview(
+        self, before: Status, after: Status, plan: Plan, services: Selection
+    ) -> ClientMapResponse:
+        """Find the regions that the clients of some services get with each of two Statuses."""
+        inputs = plan, self._networks(), before, after, services
         async with self._lock:
-            return await self._newest().timed(partial(_map, *inputs, None))
+            return await self._newest().timed(partial(_map, *inputs))
 
     def add_routes(self, api: Operations) -> None:
         api.get("/clients", "The locations of the clients, and their regions", self._clients)
@@ -202,7 +205,7 @@ class ClientMap(Component):
 
 
 def _map(
-    plan: Plan, networks: Counter[int], before: Status, after: Status, service: str | None
+    plan: Plan, networks: Counter[int], before: Status, after: Status, service: Selection
 ) -> ClientMapResponse:
     locator = locator_of(plan)
     is_measured = networks.total() >= NETWORKS_MIN

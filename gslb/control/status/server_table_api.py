@@ -228,7 +228,7 @@ class ServerTables(Component):
 
     async def _all_servers(self, query: ClusterServersQuery) -> ClusterServers:
         plan = self._plans.plan
-        fetched = await asyncio.gather(*map(self._fetch, plan.regions))
+        fetched = await asyncio.gather(*map(self.fetch, plan.regions))
         regions = dict(zip(plan.regions, fetched, strict=True))
 
         def run_search() -> tuple[int, list[RegionServer]]:
@@ -251,7 +251,7 @@ class ServerTables(Component):
     async def _region(self, name: str) -> RegionDetails:
         if name not in self._plans.plan.regions:
             raise ChangeRefused(f"there is no region {name!r}", 404, "name")
-        tables = await self._fetch(name)
+        tables = await self.fetch(name)
         servers = await self._in_thread(partial(merge, name, tables))
         pools = await self._in_thread(partial(pool_sizes, tables.values()))
         return RegionDetails(
@@ -264,7 +264,7 @@ class ServerTables(Component):
             unknown_reason="" if tables else self._unknown_reason(name),
         )
 
-    async def _fetch(self, region: str) -> dict[str, ServerRows]:
+    async def fetch(self, region: str) -> dict[str, ServerRows]:
         """Subscribe to the tables of a region, and return them by node.
 
         The first call waits for a table, unless none of the region's nodes is reporting.

@@ -17,6 +17,7 @@ OUTAGE_S = 25  # an outage takes 10 s, and is then reported
 RETURN_S = 400  # a quiet region keeps few requests, which take long to show that it is repaired
 REFUSAL = f"clients of {NEAREST} would be left with virginia, where their requests fail"
 WARNING = f"warning: virginia gets clients, and fails the requests for {NEAREST}"
+WEB_1, WEB_2 = "dublin/web/dublin-web-1", "dublin/web/dublin-web-2"
 TAKE_OUT_DUBLIN = [
     "drain dublin",
     f"drain {NEAREST}@dublin",
@@ -111,7 +112,22 @@ def test_the_refusal_lasts_as_long_as_the_outage(new_cluster, options, error_sha
     fail(cluster, "virginia", 0)
     cluster.until(lambda: may_drain(cluster), RETURN_S, poll_s=5)
     exit_code, output = run(cluster, "drain dublin")
-    assert (exit_code, "warning" in output, "not checked" in output) == (0, False, False), output
+    assert (exit_code, "warning" in output, "Not checked" in output) == (0, False, False), output
+
+
+def test_the_early_refusal_holds_between_the_bursts_of_a_quiet_service(new_cluster):
+    cluster = serve(new_cluster, homes=["dublin"], spillover="off", outage={"for": "1m"})
+    offices = (
+        Crowd("virginia", 0.2, from_s=0, networks=1, first_network=number, is_periodic=True)
+        for number in range(8)
+    )
+    start_crowds(cluster, *offices)
+    cluster.wait(20)
+    fail(cluster, "virginia")
+    cluster.until(lambda: not may_drain(cluster), 15, poll_s=1)
+    for _ in range(12):
+        cluster.wait(1)
+        assert not may_drain(cluster)
 
 
 @pytest.mark.parametrize("spillover", ["outage", "off"])
@@ -129,7 +145,7 @@ def test_the_errors_of_a_restart_refuse_a_drain_only_briefly(new_cluster):
     fail(cluster, "virginia")
     cluster.until(lambda: not may_drain(cluster), 8, poll_s=1)
     fail(cluster, "virginia", 0)
-    cluster.wait(5)
+    cluster.wait(10)
     assert may_drain(cluster)
 
 
@@ -162,6 +178,88 @@ def test_the_pool_of_a_single_path_may_be_drained(new_cluster):
     assert run(cluster, "drain dublin/web/dublin-web-?")[0] == 2
 
 
+@pytest.mark.parametrize("first", ["drain", "override force down", "kill", "maintenance"])
+def test_the_last_usable_server_is_kept_like_its_pool(new_cluster, first):
+    cluster = serve(new_cluster)
+    fail(cluster, "virginia")
+    cluster.wait(OUTAGE_S)
+    if first == "kill":
+        cluster.kill("dublin-web-1")
+        cluster.wait(15)
+    elif first == "maintenance":
+        assert run(cluster, "servers set web/dublin-web-1 --status MAINTENANCE", "dublin")[0] == 0
+    else:
+        assert run(cluster, f"{first} {WEB_1}")[0] == 0
+        cluster.wait(2)  # until dublin has it
+    for command in (f"drain {WEB_2}", f"override force down {WEB_2}", f"override weight {WEB_2} 0"):
+        for host in ("edge-1", "dublin"):
+            exit_code, output = run(cluster, command, host)
+            assert (exit_code, REFUSAL in output) == (2, True), f"{command} on {host}: {output}"
+    assert failures_in(cluster, 10) < 0.1
+    for command in (
+        f"override weight {WEB_2} 50%",
+        f"drain {WEB_1}",
+        f"drain {WEB_2} --break-glass",
+    ):
+        assert run(cluster, command)[0] == 0, command
+
+
+@pytest.mark.parametrize("wait", ["", "--wait 1m"])
+def test_rolling_deployments_go_on_in_both_regions_during_an_outage(new_cluster, wait):
+    cluster = serve(new_cluster)
+    fail(cluster, "virginia")
+    cluster.wait(OUTAGE_S)
+    for server in (WEB_1, WEB_2, WEB_1):
+        assert run(cluster, f"drain {server} {wait}")[0] == 0
+        cluster.wait(5)
+        assert run(cluster, f"undrain {server} {wait}")[0] == 0
+    began_s = clock.elapsed_s
+    for server in cluster.topology.servers_of("virginia"):
+        assert run(cluster, f"drain virginia/web/{server}")[0] == 0
+    assert clock.elapsed_s - began_s < 1, "the servers of the failing region are taken out at once"
+
+
+def test_a_server_that_was_added_at_run_time_counts_as_usable(new_cluster):
+    cluster = serve(new_cluster)
+    add = f"servers add web --id extra --host {address('dublin-web-1')} --port {HTTP_PORT}"
+    assert run(cluster, add, "dublin")[0] == 0
+    fail(cluster, "virginia")
+    cluster.wait(OUTAGE_S)
+    assert run(cluster, "drain dublin/web/dublin-web-?")[0] == 0
+    assert run(cluster, "drain dublin/web/extra")[0] == 2
+
+
+@pytest.mark.parametrize("region_count", [1, 2])
+def test_the_last_server_may_be_drained_unless_only_failing_regions_remain(
+    new_cluster, region_count
+):
+    cluster = serve(new_cluster, region_count=region_count)
+    if region_count == 1:
+        fail(cluster, "dublin")
+        cluster.wait(OUTAGE_S)
+    assert run(cluster, f"drain {WEB_1}")[0] == 0
+    assert "No usable server is left in dublin/web" in run(cluster, f"drain {WEB_2} --dry-run")[1]
+    assert run(cluster, f"drain {WEB_2}")[0] == 0
+
+
+@pytest.mark.parametrize("blue_weight", [0, 50])
+def test_the_old_pool_of_a_blue_green_deployment_may_be_emptied_during_an_outage(
+    new_cluster, blue_weight
+):
+    def add_blue(cluster):
+        file = cluster.file("dublin.yaml")
+        blue = {"id": "blue-1", "host": address("dublin-web-1"), "port": HTTP_PORT}
+        file.add("balancer/pools/blue", {"servers": [blue]})
+        split = {"web": 100 - blue_weight, "blue": blue_weight}
+        file.set("balancer/routes", [{"match": {}, "pools": split}])
+
+    cluster = serve(new_cluster, edit=add_blue)
+    fail(cluster, "virginia")
+    cluster.wait(OUTAGE_S)
+    exit_codes = [run(cluster, f"drain {one}")[0] for one in ("dublin/blue/blue-1", WEB_1, WEB_2)]
+    assert exit_codes == [0, 0, 2]
+
+
 def test_a_failing_region_may_be_taken_out_although_the_other_one_fails_too(new_cluster):
     cluster = serve(new_cluster)
     fail(cluster, "virginia")
@@ -177,6 +275,7 @@ def test_previews_and_commands_name_a_failing_region_if_another_one_remains(new_
     cluster.wait(OUTAGE_S)
     answer = preview(cluster, target="dublin", action="drain")
     assert (answer["allowed"], answer["risks"]["failing"]) == (True, {"virginia": [NEAREST]})
+    assert [effect["level"] for effect in answer["effects"]] == ["danger"], "and no good news"
     assert preview(cluster, target="virginia", action="drain")["risks"]["failing"] == {}
     for command in ("drain dublin --dry-run", "override weight dublin 50%", "drain dublin"):
         exit_code, output = run(cluster, command)
@@ -203,7 +302,7 @@ def test_an_isolated_edge_drains_and_says_what_it_could_not_check(new_cluster):
         cluster.wait(15)
         exit_code, output = run(cluster, "drain dublin")
     assert exit_code == 0
-    assert "not checked: whether requests succeed in virginia" in output
+    assert "Not checked: whether requests succeed in virginia" in output
 
 
 @pytest.mark.parametrize("command", TAKE_OUT_DUBLIN)
@@ -292,4 +391,4 @@ def test_a_region_without_requests_since_its_drain_is_not_taken_to_work(new_clus
         cluster.wait(5)
     assert run(cluster, "undrain virginia")[0] == 0
     cluster.wait(2)
-    assert "not checked: whether requests succeed in virginia" in run(cluster, "drain dublin")[1]
+    assert "Not checked: whether requests succeed in virginia" in run(cluster, "drain dublin")[1]

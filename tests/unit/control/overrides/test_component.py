@@ -48,6 +48,7 @@ class Node:
             ServingMonitor(self.members, ServerMonitor(publisher)),
             leaders=dict,
             remote_servers=lambda: self.remote_servers,
+            server_tables=None,
             failing=dict,
         )
 
