@@ -1,11 +1,10 @@
 // The form that sets an override. It previews the effect first, then shows the progress and a
-// button to undo it.
+// button to undo it. The node words the preview and the command, as it does for `gslb drain`.
 import { bar, clientShare, count, h, icon } from "/page/draw.js";
 import { ApiError, clientFlows, post, refreshCluster, regions, state } from "/page/api.js";
 import {
   activeOverrides,
   dropdown,
-  estimateNote,
   navigate,
   overrideUrl,
   section,
@@ -20,6 +19,7 @@ const ACTIONS = {
   up: "Force up",
   weight: "Set the weight of",
   auto: "End the override of",
+  "weight:auto": "Reset the weight of",
 };
 const DURATIONS = [
   ["30m", "30 minutes"],
@@ -27,152 +27,39 @@ const DURATIONS = [
   ["8h", "8 hours"],
   ["", "an unlimited time"],
 ];
-// A smaller share of the clients counts as none.
-const NEGLIGIBLE_SHARE = 0.0005;
+// By the level of an effect.
+const ICONS = {
+  refusal: "down",
+  danger: "page",
+  warning: "ticket",
+  unknown: "unknown",
+  note: "override",
+  ok: "ok",
+};
+// Requests can begin to fail without any change of the steering, so a preview is also renewed with
+// time. A node of a large cluster needs a second for it, and is then asked less often.
+const RENEW_MS = 1500;
+const RENEW_FACTOR = 5;
 
-const isServerTarget = (target) => target.includes("/");
+const isRemoval = (form) => form.action.endsWith("auto");
 
-const hasWeightOverride = (target) =>
-  state.cluster.overrides.some(
-    (override) => override.target === target && override.action.startsWith("weight"),
-  );
-
-// The body for POST /overrides. The action "weight" without a percentage removes a weight, and
-// "auto" removes a drain or a forced state.
+// The body for POST /overrides, where the action "weight" without a percentage removes a weight.
 function requestBody(form) {
-  const body = { target: form.target, action: form.action, reason: form.reason };
-  if (form.action === "auto") {
-    if (hasWeightOverride(form.target)) body.action = "weight";
-    return body;
-  }
+  const body = { target: form.target, action: form.action.split(":")[0] };
+  if (isRemoval(form)) return body;
   if (form.action === "weight") body.percent = Number(form.percent);
-  if (form.duration) body.for = form.duration;
-  return body;
-}
-
-// The command that does the same as the form.
-function shellCommand({ action, target, percent, duration, reason }) {
-  if (action === "auto") {
-    return hasWeightOverride(target)
-      ? `gslb override weight ${target} auto`
-      : `gslb undrain ${target}`;
-  }
-  let command = `gslb override force ${action} ${target}`;
-  if (action === "drain") command = `gslb drain ${target}`;
-  if (action === "weight") command = `gslb override weight ${target} ${percent}%`;
-  if (duration) command += ` --for ${duration}`;
-  if (reason) command += ` --reason '${reason.replaceAll("'", "'\\''")}'`;
-  return command;
+  return { ...body, reason: form.reason, for: form.duration || null };
 }
 
 // The preview
-// `preview` is the response of a dry run. `receivers` are its regions that would gain clients.
+// `preview` is the response of a dry run.
 const gain = (region) => region.share_after - region.share;
 
-const regionsByGain = (preview) => preview.regions.toSorted((a, b) => gain(b) - gain(a));
-
-function headline(preview, receivers) {
-  if (preview.moved_share === null) {
-    return "This changes only which servers get the requests; no client moves to another region.";
-  }
-  if (preview.moved_share < NEGLIGIBLE_SHARE)
-    return preview.measured ? "No client moves." : "No client moves in a built-in sample.";
-  const names = receivers
-    .slice(0, 3)
-    .map((region, index) => [index ? ", " : "", h("span.name", {}, region.name)]);
-  return [
-    `${clientShare(preview.moved_share, !preview.measured)} of all clients move to `,
-    names,
-    receivers.length > 3 ? " and others." : ".",
-  ];
-}
-
-const effect = (iconName, text) => h("li", {}, icon(iconName), h("span", {}, text));
-
-// What happens to sticky sessions and open connections: see docs/howto/draining.md.
-function sessionEffect({ action, target, lost_logins, moved_services, moved_share }) {
-  if (isServerTarget(target)) {
-    if (action === "down") {
-      return effect(
-        "ticket",
-        "Its sticky sessions move to other servers at once. Drain it to keep them.",
-      );
-    }
-    if (action === "drain")
-      return effect("ok", "Active requests finish, and sticky sessions stay.");
-    return null;
-  }
-  if (action === "down") {
-    return effect(
-      "ticket",
-      "Sessions move to another region at once, and WebSockets are closed, unless no other " +
-        "region is up or this one has “region_failover: refuse”. Drain it to keep them.",
-    );
-  }
-  if (moved_services?.length > 0) {
-    return effect("ticket", "The sessions of services with a manual failback move at once.");
-  }
-  if (action === "drain" && lost_logins.length === 0 && moved_share > 0) {
-    return effect("ok", "Nobody is logged out: sessions stay until they end.");
-  }
-  return null;
-}
-
-function remainingClientsEffect(preview) {
-  if (!["drain", "down"].includes(preview.action)) return null;
-  const share = preview.regions.find((region) => region.name === preview.target)?.share_after ?? 0;
-  if (share <= 0.005) return null;
-  return effect(
-    "ticket",
-    `${clientShare(share, !preview.measured)} of all clients stay in ${preview.target}: ` +
-      "no other region takes them.",
-  );
-}
-
-function logoutEffect({ region, networks, reason }) {
-  const extent = networks ? ` (${count(networks)} networks)` : "";
-  return effect("ticket", `Users of ${region} may have to log in again${extent}: ${reason}.`);
-}
-
-function strandedEffect({ stranded_names: names }) {
-  if (!names.length) return null;
-  return effect("ticket", `No other region can serve ${someOf(names)}.`);
-}
-
-const someOf = (names) =>
-  names[0] + (names.length > 1 ? ` and ${count(names.length - 1)} more` : "");
-
-const failingEffect = ([region, services]) =>
-  effect("page", `${region} would get clients, and fails the requests for ${someOf(services)}.`);
-
-function uncheckedEffect({ unchecked }) {
-  if (!unchecked.length) return null;
-  return effect("unknown", `No recent requests show whether ${someOf(unchecked)} works.`);
-}
-
-function capacityEffect({ risks }, receivers) {
-  const loadText = (region) =>
-    `${region.name} would be at ${clientShare(region.load_after, region.isEstimate)} of its capacity`;
-  const overloaded = receivers.find((region) => region.load_after > 1);
-  if (overloaded) return effect("ticket", `Not enough capacity: ${loadText(overloaded)}.`);
-  // The configured capacity says nothing about a region that fails its requests.
-  if (Object.keys(risks.failing).length) return null;
-  if (receivers[0]?.load_after) return effect("ok", `Enough capacity: ${loadText(receivers[0])}.`);
-  return null;
-}
-
-const effectList = (preview, receivers) =>
+const effectList = (effects) =>
   h(
     "ul.effects",
     {},
-    !preview.allowed && effect("down", `Refused by a safety rule: ${preview.violation}.`),
-    Object.entries(preview.risks.failing).map(failingEffect),
-    uncheckedEffect(preview.risks),
-    remainingClientsEffect(preview),
-    strandedEffect(preview),
-    preview.lost_logins.map(logoutEffect),
-    sessionEffect(preview),
-    capacityEffect(preview, receivers),
+    effects.map(({ level, text }) => h("li", {}, icon(ICONS[level]), h("span", {}, text))),
   );
 
 const loadBar = ({ load, load_after }) =>
@@ -192,21 +79,22 @@ const LOAD_COLUMNS = [
 ];
 
 function previewContent(preview) {
-  const sorted = regionsByGain(preview).map((one) => ({ ...one, isEstimate: !preview.measured }));
-  const receivers = sorted.filter((region) => gain(region) > NEGLIGIBLE_SHARE);
-  const affected = sorted.filter((region) => Math.abs(gain(region)) > 0.002);
+  const affected = preview.regions
+    .filter((region) => Math.abs(gain(region)) > 0.002)
+    .toSorted((a, b) => gain(b) - gain(a))
+    .map((region) => ({ ...region, isEstimate: !preview.measured }));
   return [
-    h("p.result", {}, headline(preview, receivers)),
-    affected.length ? table("Clients and load before and after", LOAD_COLUMNS, affected) : "",
-    estimateNote(affected) || "",
-    effectList(preview, receivers),
+    h("p.result", {}, preview.summary),
+    affected.length > 0 && table("Clients and load before and after", LOAD_COLUMNS, affected),
+    effectList(preview.effects),
+    preview.basis !== "" && h("p.sentence.muted", {}, preview.basis),
   ];
 }
 
-function previewMap(preview, target) {
+function previewMap(preview) {
   const isFailing = (name) => Object.hasOwn(preview.risks.failing, name);
   const labelPriority = (name) => {
-    if (name === target || isFailing(name)) return 20;
+    if (name === preview.target || isFailing(name)) return 20;
     return preview.regions.some((region) => region.name === name && gain(region) > 0) ? 10 : 0;
   };
   const markers = regions().map((region) => ({
@@ -223,12 +111,9 @@ function previewMap(preview, target) {
 const errorMessage = (error) => h("p", {}, icon("down"), ` ${error.message}.`);
 
 // Shows in `container` how many requests the target still gets, and a button to undo the override.
-function showProgress(form, container, onUndone) {
-  if (form.action === "auto") {
-    container.replaceChildren(h("p", {}, h("b", {}, "The override has ended.")));
-    return;
-  }
-  const regionName = form.target.split("@").at(-1);
+// `change` is the response to the request that has set it.
+function showProgress(target, change, container, onUndone) {
+  const regionName = target.split("@").at(-1);
   const currentRate = () => regions().find(({ name }) => name === regionName)?.requests_per_s;
   const initialRate = currentRate();
   const startedAt = performance.now();
@@ -243,159 +128,183 @@ function showProgress(form, container, onUndone) {
     } else {
       status.replaceChildren(h("b", {}, "The override is active"), after);
     }
-    if (!container.isConnected) clearInterval(timer);
+    if (!status.isConnected) clearInterval(timer);
   };
   const timer = setInterval(updateStatus, 1000);
 
   const undo = async () => {
-    clearInterval(timer);
-    const action = form.action === "weight" ? "weight" : "auto";
+    undoButton.disabled = true;
     try {
-      await post("/overrides", { target: form.target, action, reason: "undone" });
+      await post("/overrides", { target, action: "auto", undo: change.change_id });
     } catch (error) {
+      undoButton.disabled = false;
       container.replaceChildren(errorMessage(error), undoButton);
       return;
     }
     await refreshCluster();
-    const text = isServerTarget(form.target)
-      ? "Undone."
-      : "Undone. The clients return with their next DNS answer.";
-    container.replaceChildren(h("p", {}, text));
+    container.replaceChildren(h("p", {}, h("b", {}, "Undone.")));
     onUndone();
   };
-  const undoButton = h("button.button", { onclick: undo }, "Undo");
+  const undoButton = h("button.button", { type: "button", onclick: undo }, "Undo");
 
   container.replaceChildren(status, undoButton);
   updateStatus();
 }
 
 // The form
-// The controls that edit `form`. `onInput` is called while the user types, and `onChange` when a
-// value is complete. Another action or target is another URL.
-function formControls(form, onInput, onChange) {
+// Another action or target is another URL, whose form begins with these values.
+let carriedOver = null;
+
+// The controls that edit `form`. They call `onEdit` after each change.
+function formControls(form, onEdit) {
+  const edit = (key, value) => {
+    form[key] = value;
+    onEdit();
+  };
   const field = (label, key, attributes) =>
     h("input", {
       "aria-label": label,
       value: form[key],
       ...attributes,
-      onchange: onChange,
-      oninput: (event) => {
-        form[key] = event.target.value;
-        onInput();
-      },
+      oninput: (event) => edit(key, event.target.value),
     });
+  const open = (action, target) => {
+    carriedOver = { duration: form.duration, reason: form.reason, percent: form.percent };
+    navigate(overrideUrl(action, target));
+  };
   const targets = new Set([
     ...state.cluster.regions.map((region) => region.name),
     form.target,
     ...state.cluster.overrides.map((override) => override.target),
   ]);
+  const weight = { type: "number", min: 0, max: 1000, step: "any", required: true, class: "short" };
   return h(
     "p.sentence.big",
     {},
-    dropdown("Action", Object.entries(ACTIONS), form.action, (action) =>
-      navigate(overrideUrl(action, form.target)),
-    ),
+    dropdown("Action", Object.entries(ACTIONS), form.action, (action) => open(action, form.target)),
     " ",
-    dropdown("Target", [...targets], form.target, (target) =>
-      navigate(overrideUrl(form.action, target)),
-    ),
-    form.action === "weight" && [
-      " to ",
-      field("Weight in percent", "percent", { type: "number", min: 0, max: 1000, class: "short" }),
-      " %",
-    ],
-    form.action !== "auto" && [
+    dropdown("Target", [...targets], form.target, (target) => open(form.action, target)),
+    form.action === "weight" && [" to ", field("Weight in percent", "percent", weight), " %"],
+    !isRemoval(form) && [
       " for ",
-      dropdown("Duration", DURATIONS, form.duration, (duration) => {
-        form.duration = duration;
-        onChange();
-      }),
+      dropdown("Duration", DURATIONS, form.duration, (duration) => edit("duration", duration)),
+      " because ",
+      field("Reason", "reason", { placeholder: "reason", maxlength: 300 }),
     ],
-    " because ",
-    field("Reason", "reason", { placeholder: "reason", maxlength: 300 }),
   );
 }
 
-const liveOverrideList = () => h("div.live", {}, activeOverrides());
+// Returns the preview of `form`. If it is invalid, the result has only the words that say why.
+async function fetchPreview(form) {
+  const invalid = (summary, ...effects) => ({ summary, effects, basis: "", regions: [] });
+  if (form.action === "weight" && form.percent === "") return invalid("Enter a weight.");
+  try {
+    return await post("/overrides", requestBody(form), { dry_run: "yes" });
+  } catch (error) {
+    if (!(error instanceof ApiError)) throw error;
+    return invalid("This change isn't possible.", { level: "refusal", text: `${error.message}.` });
+  }
+}
+
+// What makes a preview outdated at once.
+const previewInputs = (form) =>
+  JSON.stringify([form, state.cluster.steering_version, state.cluster.overrides.length]);
 
 // #overrides/ACTION/TARGET
 async function render(action = "drain", encodedTarget = "") {
   const form = {
-    action: ACTIONS[action] ? action : "drain",
+    action: Object.hasOwn(ACTIONS, action) ? action : "drain",
     target: decodeURIComponent(encodedTarget) || state.cluster.regions[0]?.name || "",
     duration: "2h",
     reason: "",
-    percent: 50,
+    percent: "50",
+    ...carriedOver,
   };
+  carriedOver = null;
   const mayOperate = state.user.may_operate;
   const previewBox = h("div.effect");
-  const mapColumn = h("div.main-column");
+  const mapBox = h("div");
   const progress = h("div.progress", { role: "status" });
+  const warnings = h("div", { role: "status" });
   const command = h("code");
-  const button = h("button.button.primary");
+  const button = h("button.button.primary", { form: "override" });
   button.textContent = `${ACTIONS[form.action]} ${form.target}`;
 
+  // Once the form is submitted, its preview stays as the record of the effect. A later one would
+  // compare the override with itself, and find no risk.
   let isSubmitted = false;
-
-  button.addEventListener("click", async () => {
-    isSubmitted = true;
-    button.disabled = true;
-    try {
-      await post("/overrides", requestBody(form));
-      await refreshCluster();
-      showProgress(form, progress, () => {
-        isSubmitted = false;
-        button.disabled = false;
-      });
-    } catch (error) {
-      progress.replaceChildren(errorMessage(error));
-      isSubmitted = false;
-      button.disabled = false;
-    }
-  });
+  let submissions = 0;
+  let shown = { inputs: "", expiresAt: 0 };
 
   const updatePreview = async () => {
-    try {
-      const preview = await post("/overrides", requestBody(form), { dry_run: "yes" });
-      button.disabled = isSubmitted || !preview.allowed || !mayOperate;
-      // Don't offer a command that a safety rule would refuse.
-      command.textContent = preview.allowed ? shellCommand(form) : "";
-      previewBox.replaceChildren(...previewContent(preview));
-      mapColumn.replaceChildren(liveOverrideList());
-      if (preview.moved_share > 0) mapColumn.prepend(previewMap(preview, form.target));
-    } catch (error) {
-      if (!(error instanceof ApiError)) throw error;
-      button.disabled = true;
-      previewBox.replaceChildren(
-        h("p.result", {}, "This override can't be set."),
-        h("p", {}, `${error.message}.`),
-      );
-      mapColumn.replaceChildren(liveOverrideList());
-    }
-  };
-  const updateCommand = () => {
-    if (command.textContent) command.textContent = shellCommand(form);
+    const [inputs, submissionsBefore] = [previewInputs(form), submissions];
+    const startedAt = performance.now();
+    const preview = await fetchPreview(form);
+    if (submissions !== submissionsBefore) return;
+    const keep_ms = Math.max(RENEW_MS, RENEW_FACTOR * (performance.now() - startedAt));
+    const drawn = JSON.stringify([preview.locations, preview.risks]);
+    // Only a change that the node would accept has a command.
+    button.disabled = !preview.command || !mayOperate;
+    if (command.textContent !== preview.command) command.textContent = preview.command ?? "";
+    const content = h("div", {}, previewContent(preview));
+    if (content.textContent !== previewBox.textContent) update(previewBox, [...content.children]);
+    mapBox.hidden = !preview.moved_share;
+    if (drawn !== shown.drawn) update(mapBox, !mapBox.hidden && previewMap(preview));
+    const risks = JSON.stringify(preview.risks);
+    shown = { inputs, drawn, risks, expiresAt: performance.now() + keep_ms };
   };
 
-  const onFormChange = () => {
-    isSubmitted = false;
-    updatePreview();
-  };
-  // One request at a time. After the override is set, the preview stays as the record of its effect.
-  let previewedVersion = state.cluster.steering_version;
+  // One request at a time, so that an older response never replaces a newer one.
   let isFollowing = false;
-  const followSteering = async () => {
+  const follow = async () => {
     if (isFollowing) return;
     isFollowing = true;
-    while (!isSubmitted && previewedVersion !== state.cluster.steering_version) {
-      previewedVersion = state.cluster.steering_version;
-      await updatePreview().catch(() => {}); // The header shows that the node isn't responding.
+    const isOutdated = () =>
+      shown.inputs !== previewInputs(form) || performance.now() > shown.expiresAt;
+    try {
+      while (!isSubmitted && previewBox.isConnected && isOutdated()) await updatePreview();
+    } catch {
+      // The header shows that the node isn't responding.
     }
     isFollowing = false;
   };
 
+  // The node checks the change again, so Enter needn't wait for the preview of the last key.
+  const reopen = () => {
+    isSubmitted = false;
+    button.disabled = !mayOperate;
+    shown.inputs = "";
+    follow();
+  };
+
+  const submit = async (event) => {
+    event.preventDefault();
+    if (button.disabled) return;
+    isSubmitted = button.disabled = true;
+    submissions += 1;
+    let change;
+    try {
+      change = await post("/overrides", requestBody(form));
+    } catch (error) {
+      progress.replaceChildren(errorMessage(error));
+      return reopen();
+    }
+    await refreshCluster();
+    // Add the risks that have appeared since the preview.
+    const isNew = JSON.stringify(change.risks) !== shown.risks;
+    warnings.replaceChildren(isNew && change.effects.length ? effectList(change.effects) : "");
+    if (isRemoval(form)) {
+      progress.replaceChildren(h("p", {}, h("b", {}, "The override has ended.")));
+      return;
+    }
+    showProgress(form.target, change, progress, () => {
+      warnings.replaceChildren();
+      reopen();
+    });
+  };
+
   await updatePreview();
-  previewBox.addEventListener("clusterupdate", followSteering);
+  previewBox.addEventListener("clusterupdate", follow);
   const previewSection = section(
     "preview",
     "Preview",
@@ -405,10 +314,12 @@ async function render(action = "drain", encodedTarget = "") {
     !mayOperate &&
       h("p.muted", {}, "Sign in to set overrides, or run this command on the node's host."),
     progress,
+    warnings,
   );
+  const mapColumn = h("div.main-column", {}, mapBox, h("div.live", {}, activeOverrides()));
   return [
     h("header.title", {}, h("h1", {}, "Overrides")),
-    formControls(form, updateCommand, onFormChange),
+    h("form", { id: "override", onsubmit: submit }, formControls(form, reopen)),
     h("div.columns.even", {}, previewSection, mapColumn),
   ];
 }
