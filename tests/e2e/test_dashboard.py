@@ -6,7 +6,6 @@ import json
 import os
 import re
 import signal
-import subprocess
 import sys
 from pathlib import Path
 
@@ -18,8 +17,7 @@ from gslb import __version__
 from gslb.tools.demo.clients import get
 from gslb.tools.drill.admin import DrilledEdge
 from tests.e2e.support.axe import axe_core
-from tests.support.clusters.constants import constants_environment
-from tests.support.clusters.sample_edits import one_worker
+from tests.e2e.support.demo import running_demo
 from tests.support.clusters.sandbox import FORK_SERVER, Sandbox, patience, running, until
 from tests.support.http.browser import Browser
 
@@ -46,35 +44,6 @@ const Real = Date;
 Date = class extends Real { constructor(...given) { super(...(given.length ? given : [Real.UTC(2001, 0)])); } };
 Date.now = () => Real.UTC(2001, 0);
 """
-
-
-@contextlib.contextmanager
-def running_demo(sandbox, visitor_interval_s):
-    """Runs the demo, and yields the address that it prints."""
-    one_worker(sandbox)
-    for region in ("eu-west", "us-east", "ap-south"):
-        # fewer health checks
-        sandbox.file(f"{region}.yaml").set("balancer/pools/web/health/interval", "3s")
-    env = os.environ | constants_environment(
-        sandbox.constants | {"tools.demo.visitors.INTERVAL_S": visitor_interval_s}
-    )
-    out = sandbox.folder / "out"
-    with out.open("w") as log:
-        process = FORK_SERVER.popen(
-            [sys.executable, "-m", "gslb", "demo", "--config", str(sandbox.config)],
-            env=env,
-            stdin=subprocess.DEVNULL,
-            stdout=log,
-            stderr=log,
-            start_new_session=True,
-        )
-    try:
-        until(lambda: "Logs are in" in out.read_text(), 60, "the demo runs")
-        sandbox.wait_ready(60)
-        yield re.search(r"http://\S+#token=\S+", out.read_text())[0]
-    finally:
-        os.killpg(process.pid, signal.SIGINT)
-        process.wait(30)
 
 
 @pytest.fixture(scope="module")
@@ -297,7 +266,6 @@ async def test_each_share_from_the_built_in_sample_is_marked(demo, browser):
         for view, sections in (
             ("service/www.example.com", ("distribution",)),
             ("overview", ("world", "countries")),
-            ("overrides/drain/eu-west", ("preview",)),
         ):
             await page.show(view)
             await page.shows("from a built-in sample")
@@ -438,23 +406,6 @@ async def test_the_plots_of_a_pool_name_the_servers_that_differ(demo, browser):
         assert "may be missing" not in text
         await page.resize(PHONE)
         await page.assert_fits(PHONE, "region")
-
-
-async def test_a_preview_and_its_map_name_a_failing_region_that_would_get_clients(demo, browser):
-    outage = """
-    const realFetch = fetch;
-    fetch = async (address, options) => {
-      const reply = await realFetch(address, options);
-      if (!address.includes("/overrides")) return reply;
-      const risks = {failing: {"us-east": ["www.example.com"]}, unchecked: []};
-      return Response.json({...await reply.json(), risks});
-    };
-    """
-    async with opened(browser, demo[1], outage) as page:
-        await page.show("overrides/drain/eu-west")
-        text = await page.shows("us-east would get clients, and fails the requests for www.example")
-        assert "Enough capacity" not in text
-        assert "us-east fails requests" in await page.section("preview-map")
 
 
 async def test_a_view_that_takes_time_says_that_it_is_loading(demo, browser):
@@ -646,7 +597,8 @@ async def test_html_in_override_reason_is_escaped(demo, browser):
     async with opened(browser, address) as page:
         await page.shows(re.escape(evil))
         assert "stolen" not in await page.browser.look("document.title")
-        assert "gslb override weight ap-south auto" in await page.show("overrides/auto/ap-south")
+        text = await page.show("overrides/weight:auto/ap-south")
+        assert "gslb override weight ap-south auto" in text
         assert page.browser.errors == []
 
 

@@ -318,6 +318,7 @@ export function regions(service = "") {
   // with external load balancers, there is only the estimate from the client networks.
   const isMeasured = !service && hasMeasuredShares();
   return state.cluster.regions.map((region) => {
+    const overrides = state.cluster.overrides.filter(({ target }) => target === region.name);
     const hasLoad = region.capacity && region.requests_per_s !== null;
     // DNS may go on naming a region that is down, such as the last leader.
     const estimate = region.condition === "down" ? 0 : served[region.name];
@@ -329,7 +330,7 @@ export function regions(service = "") {
       servedShare: (isMeasured ? region.served : estimate) || 0,
       load: hasLoad ? region.requests_per_s / region.capacity : null,
       problem: state.cluster.problems.find((problem) => isInRegion(problem, region.name)),
-      override: state.cluster.overrides.find((override) => override.target === region.name),
+      override: overrides.find(({ action }) => !action.startsWith("weight")) ?? overrides[0],
     };
   });
 }

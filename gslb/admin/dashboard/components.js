@@ -18,6 +18,10 @@ export const regionLink = (name) => link(`#region/${name}`, name);
 /** The URL of the form that sets an override. The action "auto" removes one. */
 export const overrideUrl = (action, target) => `#overrides/${action}/${encodeURIComponent(target)}`;
 
+/** The URL of the form that ends an active override. A target may have both a state and a weight. */
+export const endUrl = (override) =>
+  overrideUrl(override.action.startsWith("weight") ? "weight:auto" : "auto", override.target);
+
 export const section = (className, title, aside, ...content) =>
   h(
     `section.${className}`,
@@ -200,7 +204,7 @@ function overrideItem(override) {
         override.health && `; health checks: ${override.health}`,
       ),
     ),
-    override.action !== "pause" && link(overrideUrl("auto", override.target), "End…", ".button"),
+    override.action !== "pause" && link(endUrl(override), "End…", ".button"),
   );
 }
 

@@ -36,6 +36,7 @@ import {
   collapse,
   dropdown,
   elapsed,
+  endUrl,
   errorColumn,
   estimateNote,
   eventList,
@@ -108,7 +109,11 @@ function summary() {
   );
 }
 
-const SUGGESTION_LABELS = { drain: "Drain…", auto: "End the override…" };
+const SUGGESTION_LABELS = {
+  drain: "Drain…",
+  auto: "End the override…",
+  "weight:auto": "Reset the weight…",
+};
 
 // The command that a problem suggests, with a button if the dashboard can do the same.
 function suggestedCommand({ command, override }) {
@@ -268,7 +273,7 @@ function loadCell({ load }) {
 }
 
 function regionOverrideLink(region) {
-  if (region.override) return link(overrideUrl("auto", region.name), "End override…");
+  if (region.override) return link(endUrl(region.override), "End override…");
   return link(overrideUrl("drain", region.name), "Drain…");
 }
 

@@ -20,6 +20,7 @@ import {
   SEEN_BY_CLIENTS,
   SERVER,
   dropdown,
+  endUrl,
   estimateNote,
   highlightIf,
   isFailing,
@@ -205,7 +206,7 @@ function heading(region, allRegions) {
   const menu = dropdown("Region", names, region.name, (name) => navigate(`region/${name}`));
   const weightText = region.weight < 1 && `its traffic weight is ${region.weight_text}`;
   const button = region.override
-    ? link(overrideUrl("auto", region.name), "End the override…", ".button")
+    ? link(endUrl(region.override), "End the override…", ".button")
     : link(overrideUrl("drain", region.name), "Drain…", ".button");
   return h(
     "header.title",

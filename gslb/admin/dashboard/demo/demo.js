@@ -2,7 +2,7 @@
 // Only the edges of `gslb demo` serve this file.
 import { h } from "/page/draw.js";
 import { get, isUnauthorized, post, state } from "/page/api.js";
-import { actionLabel, link, overrideUrl } from "/page/components.js";
+import { actionLabel, endUrl, link } from "/page/components.js";
 
 const MEASURING_INTERVAL_MS = 200;
 const IDLE_INTERVAL_MS = 2000;
@@ -44,7 +44,7 @@ function runningStatus({ name, fault, waiting_s, took_s }, service) {
   if (override) {
     return [
       `Running, but an override keeps it out of DNS: ${actionLabel(override.action)}. `,
-      link(overrideUrl("auto", override.target), "End…"),
+      link(endUrl(override), "End…"),
     ];
   }
   if (waiting_s !== null) return `Started. Waiting for health checks: ${Math.floor(waiting_s)} s`;
