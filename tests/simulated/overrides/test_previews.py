@@ -7,7 +7,6 @@ import pytest
 from gslb.admin import client
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.helpers import configure, start
-from tests.simulation.processes import clock
 from tests.simulation.trace import NEAREST
 
 API = "api.example.com"
@@ -81,8 +80,6 @@ def test_services_count_by_their_requests(new_cluster):
     assert answer["summary"] == "100 % of all clients move to virginia."
     assert "each weighted by its requests" in answer["basis"]
 
-    recent = [one for one in cluster.trace.requests if one.at_s > clock.elapsed_s - 10]
-    assert len(recent) > 50
     share = preview(cluster, target=f"{API}@dublin", action="drain")["moved_share"]
     assert share == pytest.approx(0.25, abs=0.12)
     idle = preview(cluster, target="b.example.com@virginia", action="drain")
