@@ -105,7 +105,7 @@ def _print(response: HistoryResponse, limit: int) -> None:
             f"These are the last {limit} of {len(events)} lines; --from 24h shows all, "
             "--subject NAME fewer."
         )
-    elif response.has_more:
+    if response.has_more:
         echo("There are older events: use an earlier --to.")
     if not response.is_shared:
         echo(f"The nodes share no Redis, so these are only the events of {response.node}.")
@@ -134,7 +134,7 @@ def _summary(response: HistoryResponse, *, show_all: bool = False) -> Iterator[s
 
 
 def _incidents(incidents: Sequence[Incident], *, show_all: bool) -> Iterator[str]:
-    """Yield the worst incidents with their steps, oldest first."""
+    """Yield the worst incidents with their summaries and steps, oldest first."""
     if incidents:
         yield "Incidents:"
     shown = incidents if show_all else _worst(incidents)
@@ -143,6 +143,7 @@ def _incidents(incidents: Sequence[Incident], *, show_all: bool) -> Iterator[str
         if incident.ticket_from_unix_s:
             text += f"; a ticket from {format_time(incident.ticket_from_unix_s)}"
         yield _interval_line(incident, text)
+        yield from _milestone_lines(incident)
         steps, day = incident.steps, _day(incident.from_unix_s)
         if not show_all and (omitted := len(steps) - STEPS_MAX) > 1:
             # The first steps have the cause, and the last ones the end.
@@ -152,6 +153,16 @@ def _incidents(incidents: Sequence[Incident], *, show_all: bool) -> Iterator[str
         yield from _event_lines(steps, STEP_INDENT, day)
     if omitted := len(incidents) - len(shown):
         yield f"  … and {omitted} more; --from 24h shows all"
+
+
+def _milestone_lines(incident: Incident) -> Iterator[str]:
+    for milestone in incident.summary:
+        at = ""
+        if milestone.at_unix_s:
+            at = f"{datetime.fromtimestamp(milestone.at_unix_s).astimezone():%H:%M:%S}"
+        yield f"{STEP_INDENT}{milestone.phase:9}  {at:8}  {milestone.text}"
+    if incident.summary and incident.steps:
+        yield f"{STEP_INDENT}Steps:"
 
 
 def _overrides(overrides: Sequence[PastOverride]) -> Iterator[str]:

@@ -238,7 +238,8 @@ class SpilloverMonitor(Component):
         else:
             state = f"{self._pool_spillover[key].dns_weight:.2f}"
             text = f"DNS sends {self._pool_spillover[key].dns_weight:.0%} of the {clients} to {self._region}"
-        emit(log, "weight", self._region, state, text, level=level, reason=reason, pool=key.pool)
+        details = {"reason": reason, "pool": key.pool, "service": key.service}
+        emit(log, "weight", self._region, state, text, level=level, **details)
 
     def _rows(self) -> list[SpilloverRow]:
         return [

@@ -167,11 +167,18 @@ def test_the_loss_and_the_return_of_a_region_are_told_once(new_cluster, tmp_path
         r"clients of dublin moved to virginia",
         r"alert firing",
         r"region dublin is up",
-        r"reduced traffic weight",
-        r"clients returned to dublin in \d steps within \d+ s",
+        r"clients returned to dublin in \d+ steps within \d+ s",
         r"alert resolved",
-        r"gets all its clients again",
     ]
     for pattern, step in zip(expected, incident["steps"], strict=True):
         assert re.search(pattern, step["text"])
     assert history["events"] == []
+
+    # Neither newer events nor a range that begins later take its story away.
+    phases = [line["phase"] for line in incident["summary"]]
+    assert phases == ["cause", "detection", "move", "impact", "end", "end"]
+    crowded = cluster.api("/events", grouped="yes", limit="1", **{"from": killed_at})
+    assert (crowded["has_more"], crowded["incidents"]) == (True, [incident])
+    late = cluster.api("/events", grouped="yes", **{"from": str(int(killed_at) + 30)})
+    assert late["incidents"][0]["summary"] == incident["summary"]
+    assert re.search(r"move +[\d:]+ +clients of dublin moved", cluster.output("history"))

@@ -11,7 +11,7 @@ from gslb.control.plans.component import Plans
 from gslb.control.status.history.component import History
 from gslb.control.status.history.drill_verdicts import last_drills
 from gslb.control.status.history.entries import EventFilter, grouped
-from gslb.control.status.history.incidents import find_incidents
+from gslb.control.status.history.incidents import Incidents
 from gslb.control.status.history.models import (
     READ_MAX,
     EventResponse,
@@ -29,6 +29,9 @@ from gslb.control.status.history.timeline import MOMENT_S, POINTS_MAX, period_tr
 from gslb.health.overrides import Overrides
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
+
+STEPS_MAX = 2 * READ_MAX  # events that are read for incidents, besides those of the response
+TRAFFIC_MARGIN_S = 3600.0  # an incident's impact is counted this far beyond the range
 
 
 class HistoryApi(Component):
@@ -72,20 +75,49 @@ class HistoryApi(Component):
         found = await self._history.events(wanted, query.limit + 1)
         events = found[: query.limit]
         incidents: list[Incident] = []
+        has_more = len(found) > query.limit
         if query.grouped == "yes":
-            of_problems = EventFilter(subject=wanted.subject, kind="problem")
-            recorded = await self._events_around(to_s, of_problems)
-            problems = past_problems(recorded, 0.0, math.inf, self._problems.unfinished())
-            incidents, events = find_incidents(problems, grouped(events), from_s, to_s)
-            events.reverse()
+            listed = replace(wanted, from_s=events[-1].at) if has_more else wanted
+            incidents, others = await self._find_incidents(wanted, listed, events)
+            events = [event for event in reversed(others) if listed.matches(event)]
         return EventsResponse(
             events=events,
             incidents=incidents,
-            has_more=len(found) > query.limit,
+            has_more=has_more,
             node=self._context.node,
             is_shared=self._history.is_shared,
             storage_error=self._history.storage_error,
         )
+
+    async def _find_incidents(
+        self, wanted: EventFilter, listed: EventFilter, events: list[EventResponse]
+    ) -> tuple[list[Incident], list[EventResponse]]:
+        """Return `Incidents.tell` for a query. `events` are its newest, which `listed` selects."""
+        of_problems = EventFilter(subject=wanted.subject, kind="problem")
+        recorded = await self._events_around(wanted.to_s, of_problems)
+        problems = past_problems(recorded, 0.0, math.inf, self._problems.unfinished())
+        incidents = Incidents(problems, wanted.from_s, wanted.to_s)
+        moments = []
+        if span := incidents.traffic_period():
+            from_s = max(span[0], wanted.from_s - TRAFFIC_MARGIN_S)
+            to_s = min(span[1], wanted.to_s + TRAFFIC_MARGIN_S)
+            moments = await self._history.moments(from_s, to_s, MOMENT_S)
+        unlisted = await self._unlisted_events(incidents.event_periods(), listed)
+        # Events with the time of the oldest listed one may be in both.
+        by_identity = {(one.at, one.node, one.subject, one.text): one for one in events + unlisted}
+        return incidents.tell(grouped(by_identity.values()), moments, self._context.unix_s())
+
+    async def _unlisted_events(
+        self, periods: list[tuple[float, float]], listed: EventFilter
+    ) -> list[EventResponse]:
+        """Return the events of these periods that are before or after the listed ones."""
+        events: list[EventResponse] = []
+        for from_s, to_s in periods:
+            for start, end in (from_s, min(to_s, listed.from_s)), (max(from_s, listed.to_s), to_s):
+                if start < end and (limit := min(READ_MAX, STEPS_MAX - len(events))):
+                    part = replace(listed, from_s=start, to_s=end)
+                    events += await self._history.events(part, limit)
+        return events
 
     async def _get_history(self, query: EventsQuery) -> HistoryResponse:
         from_s, to_s = period(query.begin, query.end, self._context.unix_s())

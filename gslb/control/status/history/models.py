@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Literal
 
 from annotated_types import Ge, Le, MaxLen
 
@@ -34,7 +34,12 @@ class EventsQuery(PeriodQuery):
     """A query for the events in a time range."""
 
     subject: Annotated[str | None, doc("only this region, service, pool, server or node")] = None
-    limit: Annotated[int, Ge(1), Le(READ_MAX), doc("the maximum number of events")] = EVENTS_DEFAULT
+    limit: Annotated[
+        int,
+        Ge(1),
+        Le(READ_MAX),
+        doc("the maximum number of events; incidents also get older steps"),
+    ] = EVENTS_DEFAULT
     grouped: Annotated[
         YesNo, doc("`yes`: merge the reports of one change, and join the steps of incidents")
     ] = "no"
@@ -62,6 +67,15 @@ class EventResponse:
     nodes: Annotated[int, doc("the number of nodes that reported it; 1 without `grouped`")] = 1
 
 
+@dataclass(frozen=True, slots=True)
+class Milestone:
+    """A line in the summary of an incident."""
+
+    phase: Literal["cause", "detection", "move", "impact", "end"]
+    text: str
+    at_unix_s: float | None = None
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Incident:
     """The problems and events of one fault."""
@@ -72,6 +86,10 @@ class Incident:
     to_unix_s: Annotated[float | None, doc("null if it hasn't ended")] = None
     ticket_from_unix_s: Annotated[float | None, doc("when a page has become a ticket")] = None
     steps: Annotated[Sequence[EventResponse], doc("those in the time range, oldest first")] = ()
+    summary: Annotated[
+        Sequence[Milestone],
+        doc("also from outside the range; empty for a ticket that isn't about a region's traffic"),
+    ] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

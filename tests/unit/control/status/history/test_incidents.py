@@ -5,8 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.control.status.history.incidents import PROBLEMS_MAX, find_incidents
+from gslb.control.status.history.incidents import PROBLEMS_MAX, Incidents
 from gslb.control.status.history.models import PastProblem
+from gslb.control.status.history.timeline import FailureRate, Moment
 from gslb.model.units import iso_time
 from tests.support.control.cluster_facts import event
 
@@ -21,6 +22,10 @@ def problem(rule, level, from_s, to_s=None, region="eu"):
         from_unix_s=from_s,
         to_unix_s=to_s,
     )
+
+
+def find_incidents(problems, events, from_s, to_s, moments=()):
+    return Incidents(problems, from_s, to_s).tell(events, moments, 999)
 
 
 def entries(*problems, to_s=math.inf):
@@ -105,7 +110,7 @@ def test_a_loss_has_the_time_of_its_detection_and_later_levels_keep_their_own():
 def test_an_end_is_left_out_only_if_the_recovery_of_the_region_has_told_it():
     ended = record(230, "ended", ended_at=iso_time(200))
     assert steps(change(199, "up"), ended) == [(199, "up")]
-    assert steps(change(150, "up"), ended) == [(150, "up"), (230, "ended")]
+    assert steps(change(150, "up"), ended) == [(150, "up"), (200, "ended")]
 
 
 def test_the_moves_of_a_return_are_merged_unless_clients_leave_again():
@@ -134,3 +139,97 @@ def test_the_title_has_details_only_if_they_are_current_and_in_no_step(to_s, eve
     down = replace(problem("region_down", "page", 100, to_s), text="details", headline="eu is down")
     [incident], _ = find_incidents([down], events, 0, 999)
     assert incident.text == title
+
+
+def weight(at_s, service, state):
+    details = {"pool": "web", "service": service, "reason": "its requests fail"}
+    return event(
+        at_s, "weight", node="eu/a", subject="eu", state=state, text=state, details=details
+    )
+
+
+def degraded(at_s, state, level):
+    details = {"rule": "region_degraded", "alert_level": level, "started_at": iso_time(100)}
+    return event(at_s, "problem", subject="eu", state=state, text="eu fails", details=details)
+
+
+# Two services spill over and leave by DNS. They return in turns, and while the problem lasts.
+SPILLOVER = [
+    weight(99, "www", "trial"),
+    degraded(100, "began", "page"),
+    event(101, "spillover", node="eu/a", subject="eu", state="active", text="spillover begins"),
+    weight(102, "api", "trial"),
+    weight(160, "www", "0.25"),
+    weight(161, "api", "0.25"),
+    move(163, "eu", "us"),
+    weight(200, "www", "0.75"),
+    move(203, "us", "eu"),
+    weight(210, "api", "0.50"),
+    degraded(220, "began", "ticket"),
+    move(223, "us", "eu"),
+    weight(280, "api", "kept"),
+    move(360, "us", "eu"),
+    move(420, "us", "eu"),
+]
+PERIODS = (
+    problem("region_degraded", "page", 100, 220),
+    problem("region_degraded", "ticket", 100, 300),
+)
+
+
+def traffic(from_s, to_s, failing="eu"):
+    """Ten requests a second, of which half fail for the first 20 s of the incident."""
+    failure = FailureRate("www", failing, 10, 0.5, failing)
+    return [
+        Moment(at_s, 10, 0.0, 0.1, {"eu": 10}, failures=(failure,) if 100 < at_s <= 120 else ())
+        for at_s in range(from_s, to_s, 5)
+    ]
+
+
+def test_a_spillover_and_its_return_are_each_told_once():
+    [incident], others = find_incidents(PERIODS, SPILLOVER, 0, 999)
+    assert others == []
+    assert [(step.at, step.text) for step in incident.steps] == [
+        (99, "trial (and 1 more)"),
+        (100, "page: eu fails"),
+        (101, "spillover begins"),
+        (160, "0.25 (and 1 more)"),
+        (163, "to us"),
+        (200, "clients returned to eu in 7 steps within 220 s"),
+        (220, "ticket: eu fails"),
+    ]
+
+
+@pytest.mark.parametrize("from_s", [0, 290])
+def test_the_summary_tells_the_whole_incident_in_any_range(from_s):
+    [incident], _ = find_incidents(PERIODS, SPILLOVER, from_s, 999, traffic(0, 999))
+    assert [(line.phase, line.at_unix_s, line.text) for line in incident.summary] == [
+        ("cause", 99, "eu: its requests fail"),
+        ("detection", 100, "page: region_degraded"),
+        ("move", 101, "spillover begins"),
+        ("move", 163, "to us"),
+        ("impact", 105, "www in eu: 50 % errors seen by clients, about 100 of 200 requests"),
+        ("end", 200, "clients began to return"),
+        ("end", 220, "the page became a ticket"),
+        ("end", 300, "it ended after 3 min"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("moments", "text"),
+    [
+        ([], "unknown: no requests were counted in eu"),
+        ([Moment(150, 0, None, None, {"eu": 0})], "unknown: no requests were counted in eu"),
+        (traffic(0, 999, failing="us"), "errors were measured only in us"),
+        (traffic(250, 999), "this covers only 60 s of the incident"),
+    ],
+)
+def test_the_impact_claims_only_what_was_counted(moments, text):
+    [incident], _ = find_incidents(PERIODS, SPILLOVER, 0, 999, moments)
+    assert [line.text for line in incident.summary if line.phase == "impact"][-1].startswith(text)
+
+
+def test_clients_of_another_region_do_not_return_to_one_that_fails():
+    drained = move(150, "us", "eu")
+    _, others = find_incidents(PERIODS, [*SPILLOVER[:4], drained], 0, 999)
+    assert others == [drained]
