@@ -1,8 +1,7 @@
-"""The client in a request to `GET /explain`, and the response."""
+"""The response of `GET /explain`, and its error."""
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated
@@ -17,21 +16,6 @@ FRONT_DOOR = "front door"  # its key in `Explanation.answers`
 
 class ExplainError(GslbError):
     """There is no such service, or the client is not an address."""
-
-
-def parse_client(text: str) -> tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, int]:
-    """Return a client's prefix, and its address as an integer.
-
-    Raises:
-        ExplainError: If the text is not an IP address or prefix.
-    """
-    try:
-        network = ipaddress.ip_network(text, strict=False)
-    except ValueError:
-        raise ExplainError(
-            f"{text!r} is not an IP address or prefix: write 81.2.69.142 or 203.0.113.0/24"
-        ) from None
-    return network, int(network.network_address)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,6 +88,26 @@ class ExplainedAnswer:
     valid_until: Annotated[float | None, doc("the Unix time at which the answer expires, if any")]
 
 
+@dataclass(frozen=True, slots=True)
+class CountryShare:
+    """The clients of a country that get one region."""
+
+    region: Annotated[str, doc("empty for those that get none")]
+    share: Annotated[float, doc("of the country's client networks")]
+    network: Annotated[str, doc("one of them; empty if none is known")]
+    reason: Annotated[str, doc("why that one gets this region; only for the largest shares")]
+
+
+@dataclass(frozen=True, slots=True)
+class ExplainedCountry:
+    """The regions that DNS gives to the clients in a country."""
+
+    code: Annotated[str, doc("the ISO 3166-1 code")]
+    name: str
+    measured: Annotated[bool, doc("true: from recent DNS queries; false: from a built-in sample")]
+    shares: Annotated[Sequence[CountryShare], doc("largest first")]
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Explanation:
     """The answers that one client gets for a service, and the reasons."""
@@ -143,3 +147,7 @@ class Explanation:
         doc("the measured spillover of the service, and why failing regions keep clients"),
     ] = ()
     seen_from: Annotated[str, doc("the region of the responding node; empty for an edge")] = ""
+    reason: Annotated[str, doc("why it gets its first region, such as the distance")] = ""
+    country: Annotated[
+        ExplainedCountry | None, doc("if a country was looked up; `client` is one of its networks")
+    ] = None

@@ -111,7 +111,7 @@ class ExplainQuery(QueryModel):
     """The parameters of `GET /explain`."""
 
     name: Annotated[Name, doc("the service, as `www.example.com`")]
-    client: Annotated[Name, doc("the client's address")]
+    client: Annotated[Name, doc("the client's address, prefix or country")]
     without: Annotated[
         str, MaxLen(NAME_MAX_CHARACTERS), doc("a region that is assumed to be down")
     ] = ""

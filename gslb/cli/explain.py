@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from gslb.admin import client
-from gslb.admin.explanation import ExplainError, Explanation, parse_client
+from gslb.admin.explanation import ExplainError, Explanation
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, request_any, show
 from gslb.cli.cluster import edge_urls, find_access
@@ -22,8 +22,8 @@ from gslb.cli.options import node_options
     "--client",
     "client_text",
     required=True,
-    metavar="IP",
-    help="The client's address or subnet, such as 203.0.113.0/24.",
+    metavar="CLIENT",
+    help="The client's address, subnet or country, such as 203.0.113.0/24, Japan or JP.",
 )
 @click.option(
     "--verbose", is_flag=True, help="Also show the health evidence, and each step of the steering."
@@ -35,7 +35,8 @@ def explain(
     """Explain which regions a client gets for NAME, and why.
 
     Shows the answer and the client's location. Then, for each region: whether it is allowed and up,
-    and the share of its clients that it serves.
+    and the share of its clients that it serves. For a country, it first shows the share of its
+    networks that gets each region.
     """
     try:
         explanation = _explain(directory, name, client_text, node)
@@ -48,7 +49,6 @@ def explain(
 
 def _explain(directory: Path, name: str, client_text: str, node: str | None) -> Explanation:
     """Get the explanation from an edge, or else from a node on this host, or else from the files."""
-    parse_client(client_text)
     urls = edge_urls(directory, node, or_this_host=True)
     try:
         return request_any(urls, "/explain", Explanation, name=name, client=client_text)

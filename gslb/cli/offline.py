@@ -11,8 +11,8 @@ from gslb.cli.layout import echo
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load_settings
 from gslb.config.schema.config import Config
+from gslb.control.status.country_lookup import look_up
 from gslb.control.status.explain import ExplainInput
-from gslb.control.status.explain import explain as explain_answer
 from gslb.errors import GeoError
 from gslb.model import Status, World
 from gslb.steering.geo.database import AsnDatabase, Database
@@ -39,4 +39,4 @@ def explain_offline(directory: Path, name: str, client_text: str) -> Explanation
         asn = None
     locator = Locator(database, plan.services, plan.corrections, asn)
     inputs = ExplainInput(World(plan, Status()), locator, offline=True)
-    return explain_answer(inputs, name, client_text, time.time())
+    return look_up(inputs, name, client_text, {}, time.time())

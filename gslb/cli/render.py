@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from gslb.admin.explanation import (
     FRONT_DOOR,
     ExplainedAnswer,
+    ExplainedCountry,
     ExplainedRegion,
     Explanation,
     NamedLocation,
@@ -98,6 +99,8 @@ def print_explanation(explanation: Explanation, *, verbose: bool) -> None:
         console.print(
             f"This is the view of the node in {region}. The edges may answer differently."
         )
+    if explanation.country and not explanation.addresses_by_leader:
+        _print_country(explanation.name, explanation.country)
     subject = escape(f"{explanation.name} for {explanation.client}")
     if explanation.addresses_by_leader:
         console.print(f"{subject}: [bold]the leader[/], which only a running edge knows")
@@ -112,12 +115,26 @@ def print_explanation(explanation: Explanation, *, verbose: bool) -> None:
         console.print(f"\nclient: {escape(_describe_client(explanation))}")
         _print_regions(explanation.regions)
         console.print(escape(explanation.summary))
+        if explanation.reason:
+            console.print(escape(f"Reason: {explanation.reason}."))
         for text in explanation.spillover:
             console.print(escape(f"{text}."))
         if verbose:
             console.print()
             _print_evidence(explanation.regions)
     _print_caveats(explanation)
+
+
+def _print_country(service: str, country: ExplainedCountry) -> None:
+    """Print the share of a country's networks that gets each region, and why."""
+    source = "recent queries" if country.measured else "a built-in sample"
+    console.print(escape(f"{service} for {country.name}, by its networks in {source}:"))
+    rows = table("region", "share", "for example", "reason", indent="  ")
+    for one in country.shares:
+        cells = one.region or "no region", f"{100 * one.share:.0f} %", one.network, one.reason
+        rows.add_row(*map(escape, cells))
+    console.print(rows)
+    console.print()
 
 
 def _print_caveats(explanation: Explanation) -> None:

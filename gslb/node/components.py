@@ -83,6 +83,7 @@ from gslb.control.status.client_map_api import ClientMap
 from gslb.control.status.component import ClusterMonitor
 from gslb.control.status.config_api import ConfigApi
 from gslb.control.status.dashboard_feed import DashboardFeed
+from gslb.control.status.explain_api import ExplainApi
 from gslb.control.status.history.api import HistoryApi
 from gslb.control.status.history.client_move_events import ClientMoves
 from gslb.control.status.history.component import History
@@ -158,14 +159,8 @@ class Components:
             plans,
             publisher,
             self.workers,
-            self.regions,
             self.all,
             unpack(last_totals) if last_totals is not None else {},
-            self._cluster,
-            lambda region: (
-                self.what_if.without(region) if region else self.what_if.as_edges_may_see_it()
-            ),
-            lambda: self.what_if.observed.never_reached,
         )
         bundles = BundleSync(context, self.reloads, self.members)
 
@@ -208,6 +203,18 @@ class Components:
             self.presence,
             self._cluster,
             self._client_map,
+            ExplainApi(
+                context,
+                plans,
+                self.regions,
+                self.workers,
+                self._cluster,
+                self._client_map,
+                lambda region: (
+                    self.what_if.without(region) if region else self.what_if.as_edges_may_see_it()
+                ),
+                lambda: self.what_if.observed.never_reached,
+            ),
             self._drain_costs,
             DashboardFeed(self._cluster),
             self._server_tables,

@@ -1,21 +1,19 @@
-"""The admin API's view of a node: `/status`, `/explain`, `/answers`, `/metrics` and `/healthz`."""
+"""The admin API's view of a node: `/status`, `/answers`, `/metrics` and `/healthz`."""
 
 from __future__ import annotations
 
 import asyncio
 import platform
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import is_dataclass, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import is_dataclass
 from typing import Literal, get_type_hints
 
 from aiohttp import hdrs, web
 
 from gslb import __version__
-from gslb.admin.explanation import Explanation
 from gslb.admin.handlers import Operations, Reply
 from gslb.admin.operators import METRICS
-from gslb.admin.request_schema import ExplainQuery
 from gslb.admin.responses import Readiness, Startup
 from gslb.common.exposition import CONTENT_TYPE, Scrape
 from gslb.common.json_documents import JsonObject, json_fields
@@ -24,12 +22,9 @@ from gslb.common.tasks import Contained
 from gslb.common.telemetry import Counters, Gauges
 from gslb.control.cluster.nodes.models import NodeStatus, ProcessStatus, ServiceStateSummary
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
-from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.plans.component import Plans
-from gslb.control.status.component import ClusterMonitor
-from gslb.control.status.explain import CompiledZones, ExplainInput, explain
 from gslb.edge.dns import speedups
-from gslb.model import State, Status, World
+from gslb.model import State
 from gslb.model.answer_sample import AnswersResponse
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -60,9 +55,6 @@ class AdminView(Component):
 
     Args:
         past: The TOTALS of the previous control process.
-        without: Returns the Status that would result from the loss of a region. For None, it is
-            the current one, with a region node's own region.
-        never_reached: Returns `Facts.never_reached`.
     """
 
     def __init__(
@@ -71,27 +63,18 @@ class AdminView(Component):
         plans: Plans,
         publisher: Publisher,
         workers: WorkerMonitor,
-        regions: RegionMonitor,
         components: Sequence[Component],
         past: Mapping[tuple[str, Labels], float],
-        cluster: ClusterMonitor,
-        without: Callable[[str | None], Status],
-        never_reached: Callable[[], Collection[str]],
     ) -> None:
-        self._without = without
-        self._never_reached = never_reached
         self._context = context
         self._plans = plans
         self._publisher = publisher
-        self._regions = regions
         self._workers = workers
         self._components = components
         self._gauges = Gauges(past)
         self._answers_future: asyncio.Future[AnswersResponse] | None = None
-        self._cluster = cluster
         self._started = time.monotonic()
         self._started_unix_s = time.time()
-        self._zones = CompiledZones()
         self._scrape_lock = asyncio.Lock()
 
     # Endpoints
@@ -103,7 +86,6 @@ class AdminView(Component):
         api.get(METRICS, "Prometheus metrics", self._serve_metrics, media="text/plain")
         text = "The complete state of this node"
         api.get("/status", text, self.status, sections=self.status_sections())
-        api.get("/explain", "Explain the answers that a client gets", self._explain)
         api.get("/answers", "The answers for a sample of clients, for `gslb plan`", self._answers)
 
     def status(self) -> JsonObject:
@@ -171,26 +153,6 @@ class AdminView(Component):
                 )
             )
         return processes
-
-    def _explain(self, query: ExplainQuery) -> Explanation:
-        world = World(self._plans.plan, self._without(query.without))
-        inputs = ExplainInput(
-            world,
-            self._plans.locator,
-            self._regions.evidence(),
-            zones=self._zones,
-            pool_reports=self._regions.health.pool_reports,
-            forwarding_regions=self._cluster.forwarding_regions,
-            never_reached=self._never_reached(),
-        )
-        explanation = explain(inputs, query.name, query.client, time.time())
-        # A worker with a problem may answer differently, so include the state of the workers.
-        return replace(
-            explanation,
-            seen_from=self._context.region,
-            worker_problems=self._workers.describe().problems,
-            spillover=() if query.without else self._cluster.describe_spillovers(explanation.name),
-        )
 
     async def _answers(self) -> AnswersResponse:
         """Return the answers for a sample of clients.

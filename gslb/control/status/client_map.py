@@ -125,10 +125,7 @@ def client_groups(
     if not units or not services:
         return []
     total = sum(networks[unit] for unit in units)
-    samples = {
-        unit: min(networks[unit], math.ceil(HASH_SAMPLES * networks[unit] / total))
-        for unit in units
-    }
+    samples = {unit: _sample_size(networks[unit], total) for unit in units}
     old_shares = _shares(services, samples, locator, before)
     new_shares = _shares(services, samples, locator, now)
     return [
@@ -184,6 +181,48 @@ def _shares(
         {region: part / count for region, part in sums[unit].items()}
         for unit, count in samples.items()
     ]
+
+
+def _sample_size(subnets: int, total: int) -> int:
+    """Return how many of a location's subnets are steered, if all locations have `total`."""
+    return min(subnets, math.ceil(HASH_SAMPLES * subnets / total))
+
+
+def country_shares(
+    service: Service, locator: Locator, networks: Mapping[int, int], status: Status, country: str
+) -> list[tuple[str, float, str]]:
+    """Return the regions that a country's clients get, as `client_groups` finds them.
+
+    Returns:
+        Largest first: a region ("" is none), its share of these clients, and a subnet that gets it
+        ("" if none is known). The list is empty if `networks` has no location in the country.
+    """
+    located = _located(list(networks), locator)
+    total = sum(networks[unit] for unit, _ in located)
+    units = [unit for unit, location in located if location.country == country]
+    units.sort(key=lambda unit: -networks[unit])
+    samples = {unit: _sample_size(networks[unit], total) for unit in units}
+    subnets = sum(networks[unit] for unit in units)
+    totals = defaultdict[str, float](float)
+    for unit, shares in zip(
+        units, _shares([(service, 1.0)], samples, locator, status), strict=True
+    ):
+        for region, share in shares.items():
+            totals[region] += share * networks[unit] / subnets
+
+    # A hashed neighbour is an example only if it really is where it was assumed to be.
+    places = dict(located)
+    origins = {unit ^ number: unit for unit in units for number in range(samples[unit])}
+    candidates = [
+        unit for unit, place in _located(list(origins), locator) if place == places[origins[unit]]
+    ]
+    answers = regions_of(service, candidates, locate(locator, candidates), status)
+    examples: dict[str, str] = {}
+    for unit, answer in zip(candidates, answers, strict=True):
+        for region in answer or ("",):
+            examples.setdefault(region, network_text(unit))
+    largest_first = sorted(totals.items(), key=lambda item: -item[1])
+    return [(region, share, examples.get(region, "")) for region, share in largest_first]
 
 
 def network_text(unit: int) -> str:

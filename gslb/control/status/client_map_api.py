@@ -135,6 +135,11 @@ class ClientMap(Component):
                 networks.update(dict(locations))
         return networks
 
+    def recent_networks(self) -> Mapping[int, int]:
+        """Return the client subnets that the maps count; none while they use the built-in sample."""
+        networks = self._newest().networks
+        return networks if networks.total() >= NETWORKS_MIN else {}
+
     def version(self) -> int:
         """Return a number that changes whenever the response of `GET /clients` may change."""
         return self._newest().version

@@ -13,6 +13,7 @@ served there: eu-west is down." A region that the client may not get, as outside
 
 from __future__ import annotations
 
+import ipaddress
 import math
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -26,9 +27,9 @@ from gslb.admin.explanation import (
     Explanation,
     NamedLocation,
     SteeringNote,
-    parse_client,
 )
 from gslb.common.json_documents import json_fields
+from gslb.common.text import some_names
 from gslb.config.files.zone_names import zone_of
 from gslb.edge.dns.answers import resolve
 from gslb.edge.dns.wire import AAAA, CLASS_IN, A
@@ -64,6 +65,8 @@ KINDS: tuple[tuple[str, int | None], ...] = (("A", 4), ("AAAA", 6), (FRONT_DOOR,
 # The stages of the trace that exclude a region whatever its health: step 1 of the model in
 # docs/reference/health.md.
 EXCLUDING_STAGES = frozenset({"address", "fence", "leader", "failback", "claim"})
+# These stages say what an answer has, and not why its region is preferred to another.
+_NO_REASONS = frozenset({"address", "health", "share", "limit", "answer"})
 PRIVATE_SUBNET_NOTE = (
     "This applies to queries and requests that come from this private address. If a resolver passes "
     "it on as the client subnet, DNS steers by the resolver's address: use that as the client."
@@ -104,6 +107,21 @@ class ExplainInput:
     never_reached: Collection[str] = ()
 
 
+def parse_client(text: str) -> tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, int]:
+    """Return a client's prefix, and its address as an integer.
+
+    Raises:
+        ExplainError: If the text is not an IP address or prefix.
+    """
+    try:
+        network = ipaddress.ip_network(text, strict=False)
+    except ValueError:
+        raise ExplainError(
+            f"{text!r} is not an IP address or prefix: write 81.2.69.142 or 203.0.113.0/24"
+        ) from None
+    return network, int(network.network_address)
+
+
 def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Explanation:
     """Return a client's location, the reasons for and against each region, and the answers.
 
@@ -119,7 +137,7 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
     plan = inputs.world.plan
     status = inputs.world.status
     query_name = name.rstrip(".").lower()
-    service, is_followed = _find_service(query_name, inputs.world, inputs.zones)
+    service, is_followed = find_service(name, inputs)
     prefix, address = parse_client(client_text)
     family = prefix.version
     length = prefix.prefixlen
@@ -171,6 +189,7 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
         stale=status.stale,
         regions=regions,
         summary=_summary(steering, decisions[shown], regions, inputs),
+        reason=_reason(decisions[shown], regions),
         answers=answers,
         family_notes=_zone_notes(service, plan) or _family_notes(service, status),
         addresses_by_leader=by_leader,
@@ -194,12 +213,14 @@ def _claim_note(name: str, service: Service, inputs: ExplainInput) -> str | None
     )
 
 
-def _find_service(name: str, world: World, zones: CompiledZones) -> tuple[Service, bool]:
+def find_service(name: str, inputs: ExplainInput) -> tuple[Service, bool]:
     """Return a name's service with its claims, and whether only CNAME or ALIAS records lead to it.
 
     Raises:
         ExplainError: If the name leads to no service.
     """
+    name = name.rstrip(".").lower()
+    world, zones = inputs.world, inputs.zones
     plan = world.plan
     service = plan.services.get(plan.service_of(name))
     if service is not None and (
@@ -285,7 +306,7 @@ def _family_notes(service: Service, status: Status) -> list[str]:
         regions = service.without(family)
         if regions:
             notes.append(
-                f"{', '.join(regions)}: no IPv{family} address, so clients get those of another "
+                f"{some_names(regions)}: no IPv{family} address, so clients get those of another "
                 "region, and may go there"
             )
         if lost := [one.name for one in in_dns if status.is_family_down(one, family)]:
@@ -460,6 +481,20 @@ def _summary(
         return f"{text}. Held for manual failback: {', '.join(held)}."
     first = regions[0]
     return f"{text}." if first.selected else f"{text}: {first.name} {_why_not(first)}."
+
+
+def _reason(decision: Decision, regions: Sequence[ExplainedRegion]) -> str:
+    """Say what the policies have seen in the first region of the answer, such as its distance."""
+    if not decision.regions:
+        return ""
+    chosen = next(region for region in regions if region.name == decision.regions[0].name)
+    reasons = [note.reason for note in chosen.notes if note.kept and note.stage not in _NO_REASONS]
+    text = "; ".join(dict.fromkeys(reasons)) or "first in order"
+    if chosen.state is State.DOWN:
+        return f"no permitted region is up, so it is the last resort: {text}"
+    if not regions[0].selected:  # the policies have ranked only the regions that were left
+        return f"{regions[0].name} {_why_not(regions[0])}; of the others: {text}"
+    return text
 
 
 def _why_not(region: ExplainedRegion) -> str:

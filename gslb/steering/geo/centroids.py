@@ -3,7 +3,7 @@
 The centre replaces the coordinates in databases that have only countries. The data is in
 `centroids.csv`, by ISO 3166-1 alpha-2 code in upper case. The continents are those of GeoNames. The
 centres are the geometric medians of each country's addresses in the DB-IP city database (IP
-Geolocation by DB-IP, CC BY 4.0).
+Geolocation by DB-IP, CC BY 4.0). The names are those of the Unicode CLDR.
 """
 
 from __future__ import annotations
@@ -41,6 +41,11 @@ def table() -> dict[str, Location]:
 def radius_km(country: str) -> int:
     """Return the radius around a known country's centre that contains nearly all its addresses."""
     return int(_rows()[country]["radius_km"])
+
+
+def names(country: str) -> list[str]:
+    """Return the English names of a known country, the usual one first."""
+    return _rows()[country]["names"].split("|")
 
 
 def centroid(country: str) -> Location | None:
