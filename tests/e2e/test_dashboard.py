@@ -1,7 +1,6 @@
 """The dashboard of a node, in a real browser: a newcomer runs the demo and loses a region by a click."""
 
 import asyncio
-import contextlib
 import json
 import os
 import re
@@ -16,10 +15,9 @@ import pytest_asyncio
 from gslb import __version__
 from gslb.tools.demo.clients import get
 from gslb.tools.drill.admin import DrilledEdge
-from tests.e2e.support.axe import axe_core
+from tests.e2e.support.dashboard import DESK, PHONE, field, new_browser, opened, set_override
 from tests.e2e.support.demo import running_demo
-from tests.support.clusters.sandbox import FORK_SERVER, Sandbox, patience, running, until
-from tests.support.http.browser import Browser
+from tests.support.clusters.sandbox import FORK_SERVER, Sandbox, running, until
 
 pytestmark = [
     pytest.mark.e2e,
@@ -29,7 +27,6 @@ pytestmark = [
     pytest.mark.needs("chromium"),
 ]
 
-PHONE, DESK = 375, 1440
 VIEWS = (
     "overview",
     "service/www.example.com",
@@ -56,110 +53,8 @@ def demo(tmp_path_factory):
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def browser(tmp_path_factory):
-    # not a new one for each tab
-    one_renderer = "--disable-site-isolation-trials", "--renderer-process-limit=1"
-    async with Browser(tmp_path_factory.mktemp("page") / "browser", flags=one_renderer) as browser:
+    async with new_browser(tmp_path_factory.mktemp("page")) as browser:
         yield browser
-
-
-class Page:
-    """What somebody sees and does there."""
-
-    def __init__(self, browser: Browser, address: str) -> None:
-        self.browser, self.node = browser, address.partition("#")[0]
-
-    async def resize(self, width: int) -> None:
-        await self.browser.call(
-            "Emulation.setDeviceMetricsOverride",
-            width=width,
-            height=900,
-            deviceScaleFactor=1,
-            mobile=width == PHONE,
-        )
-
-    async def show(self, view: str) -> str:
-        """Opens a view; returns its text."""
-        await self.browser.look(  # in one step: else the view before could be drawn once more
-            f"document.querySelector('#main').replaceChildren(); history.replaceState(null, '', {'#' + view!r});"
-            "dispatchEvent(new Event('hashchange'))"
-        )
-        await self.shows("")
-        return await self.text()
-
-    async def text(self) -> str:
-        return await self.browser.look("document.body.innerText") or ""
-
-    async def shows(self, pattern: str, deadline_s: float = 15.0) -> str:
-        """Waits until the page has a text; returns it all."""
-        async with asyncio.timeout(deadline_s * patience()):
-            while True:
-                drawn = await self.browser.look("document.querySelector('#main').children.length")
-                if drawn and re.search(pattern, text := await self.text()):
-                    return text
-                await asyncio.sleep(0.1)
-
-    async def click(self, text: str) -> None:
-        """Clicks the button with this text."""
-        buttons = "[...document.querySelectorAll('button')]"
-        await self.browser.look(
-            f"{buttons}.find(one => one.textContent.includes({json.dumps(text)})).click()"
-        )
-
-    async def enter(self, label: str, value: str) -> None:
-        """Chooses or types a value in the field with this label, which keeps the focus."""
-        await self.browser.look(
-            f"{{const field = {field(label)}; field.focus(); field.value = {json.dumps(value)};"
-            "for (const kind of ['input', 'change']) field.dispatchEvent(new Event(kind));"
-            "field.form?.requestSubmit()}"
-        )
-
-    async def value(self, label: str) -> str:
-        return await self.browser.look(f"{field(label)}.value")
-
-    async def section(self, name: str) -> str:
-        return await self.browser.look(f"document.querySelector('section.{name}').innerText")
-
-    async def refreshed(self) -> None:
-        """Waits until the view has been drawn again."""
-        await self.browser.look("document.querySelector('#main h2').isOld = true")
-        async with asyncio.timeout(15 * patience()):
-            while await self.browser.look("document.querySelector('#main h2').isOld"):
-                await asyncio.sleep(0.1)
-
-    async def assert_fits(self, width: int, view: str) -> None:
-        """Nothing is wider than the screen. `innerWidth` would not tell: a phone zooms out until everything fits."""
-        assert await self.browser.look("document.documentElement.scrollWidth") <= width, view
-        cut_off = await self.browser.look(
-            "[...document.querySelectorAll('.table, .alarm')]"
-            ".filter(one => one.scrollWidth > one.clientWidth).map(one => one.innerText)"
-        )
-        assert cut_off == [], view
-
-
-def set_override(sandbox, **order):
-    with contextlib.closing(sandbox.own_socket()) as connection:
-        connection.request("POST", "/v1/overrides", json.dumps(order))
-        response = connection.getresponse()
-        assert response.status == 200, response.read()
-
-
-def field(label: str) -> str:
-    """The JavaScript expression for the field with this label."""
-    return f"document.querySelector('#main :is(select, input)[aria-label=\"{label}\"]')"
-
-
-@contextlib.asynccontextmanager
-async def opened(browser, address, script=""):
-    try:
-        if script:
-            await browser.call("Page.addScriptToEvaluateOnNewDocument", source=script)
-        page = Page(browser, address)
-        await page.resize(DESK)
-        await browser.open(address)
-        await page.shows("Clients")
-        yield page
-    finally:
-        await browser.clear()
 
 
 async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_revoked(
@@ -194,6 +89,7 @@ async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_
                 await asyncio.to_thread(sandbox.gslb, "reload", "--node", sandbox.admin)
             ).returncode == 0
             await page.shows("Your token: ")
+            assert await browser.look("document.title") == "? signed out – gslb"
 
 
 async def test_the_views_follow_the_steering_without_any_timer(sandbox, browser):
@@ -294,6 +190,17 @@ async def test_the_token_is_only_in_the_session_storage(demo, browser):
         await browser.look(click_footer)
         await page.shows("You have read-only access")
         assert await browser.look(stored) == []
+
+
+async def test_the_printed_url_signs_in_a_tab_that_is_already_open(demo, browser):
+    sandbox, address = demo
+    async with opened(browser, sandbox.admin) as page:
+        await page.shows("You have read-only access")
+        await browser.open(address)
+        await page.shows("Signed in as")
+        assert "token" not in await browser.look("location.href")
+        await browser.open(f"{page.node}#token=of-an-earlier-demo")
+        await page.shows("(?s)Invalid token.*Signed in as")
 
 
 async def test_region_can_be_forced_down_and_restored_from_the_dashboard(demo, browser):
@@ -515,30 +422,30 @@ async def test_a_choice_outlasts_refreshes_and_any_address_can_be_looked_up(demo
         assert (await page.value("Country"), await page.browser.look("blinks")) == ("JP", 0)
 
         await page.browser.look(
-            f"{{const field = {field('IP address')}; field.value = '141.20';"
+            f"{{const field = {field('IP address or country')}; field.value = '141.20';"
             "field.form.querySelector('button').focus()}"
         )
         await page.refreshed()
-        assert await page.value("IP address") == "141.20", "typed text stays without the focus"
-        await page.enter("IP address", "141.20.0.0/24")
+        assert await page.value("IP address or country") == "141.20", (
+            "typed text stays without the focus"
+        )
+        await page.enter("IP address or country", "141.20.0.0/24")
         await page.shows("141.20.0.0/24 gets eu-west")
         await page.enter("Region that is assumed to be down", "eu-west")
         await page.shows("141.20.0.0/24 gets (us-east|ap-south)")
         assert page.browser.errors == []
-        await page.enter("IP address", "<img src=x>")
+        await page.enter("IP address or country", "<img src=x>")
         await page.shows("'<img src=x>' is not an IP address")
         await page.enter("Country", "JP")
         await page.shows(r"is in .*JP\.")
-        assert await page.value("IP address") == "", (
+        assert await page.value("IP address or country") == "", (
             "a country replaces the address that was looked up"
         )
 
 
 async def test_every_view_fits_the_viewport_and_passes_accessibility_checks(demo, browser):
     """On a phone and on a desk, in the dark and by day. axe-core looks at each view."""
-    axe = axe_core()
     async with opened(browser, demo[1]) as page:
-        await page.browser.look(f"{axe}; null")
         for width, scheme in ((PHONE, "dark"), (DESK, "light")):
             await page.resize(width)
             feature = {"name": "prefers-color-scheme", "value": scheme}
@@ -546,12 +453,7 @@ async def test_every_view_fits_the_viewport_and_passes_accessibility_checks(demo
             for view in VIEWS:
                 assert len(await page.show(view)) > 100
                 await page.assert_fits(width, view)
-                if axe:
-                    found = await page.browser.look(
-                        "axe.run({resultTypes: ['violations']}).then(found => JSON.stringify(found.violations.map("
-                        "one => [one.id, one.nodes.map(node => node.html).slice(0, 3)])))"
-                    )
-                    assert json.loads(found) == [], view
+                await page.assert_accessible(view)
         assert page.browser.errors == []
 
 

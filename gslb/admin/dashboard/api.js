@@ -2,7 +2,8 @@
 // Everything that the dashboard shows comes through this module.
 
 const API_PREFIX = "/v1";
-const RECENT_INTERVAL_MS = 10_000;
+const POLL_INTERVAL_MS = 10_000;
+const READ_TIMEOUT_MS = 15_000;
 const RECONNECT_DELAY_MS = 2000;
 const STREAM_TIMEOUT_MS = 12_000;
 const REORDER_WINDOW_MS = 5000;
@@ -17,6 +18,9 @@ export class ApiError extends Error {
   }
 }
 
+/** A request that got no complete response. */
+export class NoResponse extends Error {}
+
 export const isUnauthorized = (error) => error instanceof ApiError && error.status === 401;
 
 // The token is not in a cookie, because browsers send cookies to every port of a host.
@@ -29,10 +33,15 @@ async function request(method, path, query, body) {
   const headers = authorization();
   if (body) headers["Content-Type"] = "application/json";
   const url = API_PREFIX + (query ? `${path}?${new URLSearchParams(query)}` : path);
-  const response = await fetch(url, { method, headers, body: body && JSON.stringify(body) });
-  const result = await response.json().catch(() => ({}));
-  if (!response.ok) throw new ApiError(response.status, result);
-  return result;
+  // A view waits for its data, so a read must end. A change may take as long as it needs.
+  const signal = method === "GET" ? AbortSignal.timeout(READ_TIMEOUT_MS) : null;
+  const noResponse = (cause) => {
+    throw new NoResponse("the node did not respond", { cause });
+  };
+  const options = { method, headers, signal, body: body && JSON.stringify(body) };
+  const response = await fetch(url, options).catch(noResponse);
+  if (!response.ok) throw new ApiError(response.status, await response.json().catch(() => ({})));
+  return response.json().catch(noResponse);
 }
 export const get = (path, query) => request("GET", path, query);
 export const post = (path, body, query) => request("POST", path, query, body);
@@ -42,13 +51,15 @@ export const forgetToken = () => sessionStorage.removeItem(TOKEN_KEY);
 /** Keeps a token until this tab is closed. Throws an error unless the node accepts it. */
 export async function signIn(token) {
   if (!isSecureContext) throw new Error("Signing in requires HTTPS: see docs/howto/admin.md");
+  const previous = sessionStorage.getItem(TOKEN_KEY);
   sessionStorage.setItem(TOKEN_KEY, token);
   try {
     // On the node's own host, a wrong token gets the rights of an anonymous reader.
     const user = await get("/session");
     if (!user.name && !user.may_operate) throw new ApiError(401, {});
   } catch (error) {
-    forgetToken();
+    if (previous) sessionStorage.setItem(TOKEN_KEY, previous);
+    else forgetToken();
     throw isUnauthorized(error) ? new Error("Invalid token") : error;
   }
 }
@@ -63,11 +74,14 @@ export const state = {
   service: "",
   // The response of /timeline for the last 15 minutes.
   recent: null,
-  // When this node stopped responding, in Unix milliseconds; 0 while it responds.
+  // When a node that no longer responds was last heard, in Unix milliseconds; 0 while it responds.
   unreachableSince: 0,
+  // Whether the node has refused the token since the start, so that no more data arrives.
+  isRevoked: false,
   user: { name: "", may_operate: false },
 };
 let clusterReceivedAt = 0;
+let heardAt = 0; // a heartbeat says that `state.cluster` is still current
 
 /** The time in Unix milliseconds by the node's clock. The browser's clock may be wrong. */
 export const nodeTime = () => state.cluster.at * 1000 + performance.now() - clusterReceivedAt;
@@ -90,6 +104,7 @@ function setCluster(cluster) {
   state.cluster = cluster;
   state.unreachableSince = 0;
   clusterReceivedAt = performance.now();
+  heardAt = clusterReceivedAt;
   if (steeringChanged) notify("steering");
   notify("cluster");
 }
@@ -124,26 +139,37 @@ export async function loadClients(service) {
   try {
     state.clients[service] = { ...(await get("/clients", service && { service })), version };
   } catch (error) {
-    if (!state.clients[service]) throw error; // Otherwise keep the last one until the next render.
+    delete state.clients[service]; // It would show clients in a region that they have left.
+    throw error;
   }
+}
+
+/** Fetches the list of services, which a new configuration may have changed. */
+async function loadServices() {
+  const isFirst = !state.services.length;
+  state.services = (await get("/services")).services;
+  if (isFirst || (state.service && !findService(state.service))) {
+    state.service = state.services[0]?.name ?? "";
+  }
+}
+
+const findService = (name) => state.services.find((service) => service.name === name);
+
+/** The service with this name, or undefined. It may be newer than `state.services`. */
+export async function serviceNamed(text) {
+  const name = text.toLowerCase();
+  if (!findService(name)) await loadServices();
+  return findService(name);
 }
 
 async function refreshRecent() {
   const isFirst = !state.recent;
-  try {
-    state.recent = await get("/timeline", { from: "15m" });
-  } catch {
-    return; // Keep the last response.
-  }
-  if (isFirst) notify("loaded");
+  state.recent = await get("/timeline", { from: "15m" }).catch(() => null);
+  if (isFirst && state.recent) notify("loaded");
 }
 
 let stream = null;
 let streamActiveAt = 0;
-
-function markStreamActive() {
-  streamActiveAt = performance.now();
-}
 
 // Reads server-sent events until the stream ends. EventSource can't send the token in a header.
 async function readStream(signal) {
@@ -154,7 +180,8 @@ async function readStream(signal) {
   while (true) {
     const { done, value } = await reader.read();
     if (done) return;
-    markStreamActive();
+    streamActiveAt = performance.now();
+    heardAt = streamActiveAt;
     const events = (incomplete + value).split("\n\n");
     incomplete = events.pop();
     for (const event of events) {
@@ -169,53 +196,80 @@ async function connectStream() {
   stream = document.hidden ? null : new AbortController();
   if (!stream) return;
   const { signal } = stream;
-  markStreamActive();
+  streamActiveAt = performance.now();
   try {
     await readStream(signal);
   } catch (error) {
-    if (isUnauthorized(error)) return notify("revoked");
+    if (isUnauthorized(error)) return markRevoked();
   }
   if (signal.aborted) return;
   markUnreachable();
   setTimeout(connectStream, RECONNECT_DELAY_MS);
 }
 
+function markRevoked() {
+  state.isRevoked = true;
+  stream = null;
+  notify("revoked");
+}
+
 function markUnreachable() {
   if (state.unreachableSince) return;
-  state.unreachableSince = nodeTime();
+  state.unreachableSince = nodeTime() - (performance.now() - heardAt);
   notify("cluster");
 }
 
-// A frozen node doesn't close its connections, so only a timeout detects it.
+// Neither a frozen node nor a broken tunnel closes the connection, so only a timeout detects them.
 function checkStreamTimeout() {
-  if (stream && performance.now() - streamActiveAt > STREAM_TIMEOUT_MS) markUnreachable();
+  if (!stream || performance.now() - streamActiveAt < STREAM_TIMEOUT_MS) return;
+  markUnreachable();
+  connectStream();
+}
+
+// Fetches what the stream doesn't bring. A hidden tab has none, but its title is still in sight.
+function poll() {
+  if (state.isRevoked) return;
+  if (document.hidden) {
+    get("/cluster").then(onClusterResponse, (error) =>
+      isUnauthorized(error) ? markRevoked() : markUnreachable(),
+    );
+  } else {
+    refreshRecent();
+    loadServices().catch(() => {}); // The header shows that the node isn't responding.
+  }
 }
 
 /** Fetches the initial data, and keeps `state` up to date from then on. */
 export async function start() {
-  const [cluster, { services }] = await Promise.all([get("/cluster"), get("/services")]);
-  state.services = services;
-  state.service = services[0]?.name ?? "";
+  const [cluster] = await Promise.all([get("/cluster"), loadServices()]);
   onClusterResponse(cluster);
   refreshRecent();
-  setInterval(() => {
-    if (!document.hidden) refreshRecent();
-  }, RECENT_INTERVAL_MS);
+  setInterval(poll, POLL_INTERVAL_MS);
   setInterval(checkStreamTimeout, 1000);
-  document.addEventListener("visibilitychange", connectStream);
+  document.addEventListener("visibilitychange", () => {
+    connectStream();
+    poll();
+  });
   connectStream();
 }
 
 // Derived data
 const countryNames = new Intl.DisplayNames(["en"], { type: "region" });
+const shortCountryNames = new Intl.DisplayNames(["en"], { type: "region", style: "short" });
 
-export function countryName(code) {
+export function countryName(code, names = countryNames) {
   try {
-    return code ? countryNames.of(code) : "unknown location";
+    return code ? names.of(code) : "unknown location";
   } catch {
     return code;
   }
 }
+
+/** Whether a text such as "jp", "Japan" or "UK" names the country with this code. */
+export const namesCountry = (text, code) =>
+  [code, countryName(code), countryName(code, shortCountryNames)].some(
+    (name) => name.localeCompare(text, "en", { sensitivity: "base" }) === 0,
+  );
 
 /** Whether the clients of a service are a built-in sample, because too few real ones are known. */
 export const isSample = (service) => !state.clients[service]?.measured;
@@ -280,7 +334,6 @@ export function countries(service = "") {
     byCode[location.country] ??= {
       code: location.country,
       name: countryName(location.country),
-      network: location.network,
       share: 0,
       isEstimate: isSample(service),
       byRegion: {},
@@ -303,7 +356,9 @@ export function countries(service = "") {
 /** Whether a problem is in a region: `eu-west/web/web-1`, `api@eu-west` and `eu-west` all are. */
 export const isInRegion = (problem, region) => problem.subject.region === region;
 
-const hasMeasuredShares = () => state.cluster.regions.some((region) => region.received !== null);
+/** Whether the regions' shares of all services are counted requests, and not client networks. */
+export const hasMeasuredShares = () =>
+  state.cluster.regions.some((region) => region.received !== null);
 
 /** Fetches what `regions()` needs for all services. */
 export async function loadRegionShares() {
@@ -317,6 +372,7 @@ export function regions(service = "") {
   // For all services, the tables have the same measurements as `gslb status`. For one service, or
   // with external load balancers, there is only the estimate from the client networks.
   const isMeasured = !service && hasMeasuredShares();
+  const missing = isMeasured || state.clients[service] ? 0 : null;
   return state.cluster.regions.map((region) => {
     const overrides = state.cluster.overrides.filter(({ target }) => target === region.name);
     const hasLoad = region.capacity && region.requests_per_s !== null;
@@ -326,8 +382,8 @@ export function regions(service = "") {
       ...region,
       share: current[region.name] || 0,
       isEstimate: !isMeasured && isSample(service),
-      sentShare: (isMeasured ? region.received : current[region.name]) || 0,
-      servedShare: (isMeasured ? region.served : estimate) || 0,
+      sentShare: (isMeasured ? region.received : current[region.name]) ?? missing,
+      servedShare: (isMeasured ? region.served : estimate) ?? missing,
       load: hasLoad ? region.requests_per_s / region.capacity : null,
       problem: state.cluster.problems.find((problem) => isInRegion(problem, region.name)),
       override: overrides.find(({ action }) => !action.startsWith("weight")) ?? overrides[0],

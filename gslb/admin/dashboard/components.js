@@ -38,6 +38,16 @@ export const estimateNote = (rows) =>
 export const notice = (iconName, ...content) =>
   h("p.notice", {}, icon(iconName), h("span", {}, content));
 
+/** A view for a name in the URL that doesn't exist, with links to those that do. */
+export function notFound(kind, name, names, urlOf) {
+  const [visible, moreButton] = collapse(kind, names, 30);
+  const items = visible.map((one) => h("li", {}, link(urlOf(one), one)));
+  return [
+    h("header.title", {}, h("h1", {}, `There is no ${kind} “${name}”`)),
+    section("choices", `The ${kind}s`, null, h("ul", {}, items), moreButton),
+  ];
+}
+
 export const highlightIf = (isHighlighted, text) =>
   h(isHighlighted ? "span.highlight" : "span", {}, text);
 
@@ -97,6 +107,17 @@ export function collapse(name, rows, limit, moreLabel = "more") {
     `${count(rows.length - limit)} ${moreLabel}`,
   );
   return [rows.slice(0, limit), button];
+}
+
+/** Content that the user can unfold. It stays open when the view is rendered again. */
+export function disclosure(name, title, content) {
+  const ontoggle = ({ target }) => expandedLists[target.open ? "add" : "delete"](name);
+  return h(
+    "details",
+    { open: expandedLists.has(name), ontoggle },
+    h("summary", {}, title),
+    content,
+  );
 }
 
 const cellSelector = (tag, classes) => (classes ? `${tag}.${classes}` : tag);
@@ -177,8 +198,19 @@ export const SERVER = {
 // The first word may be a name, such as eu-west, which must keep its case.
 export const sentence = (text) => text && `${text}.`;
 
-export const problemNotice = (problem) =>
-  notice(problem.level, sentence(problem.text), ` Since ${timestamp(problem.since_unix_s)}.`);
+/** Says that a problem is only the last word of nodes that are no longer heard. */
+export const staleNote = ({ stale, nodes }) =>
+  stale && `No recent report from ${nodes.join(", ")}: this may be resolved.`;
+
+/** A notice for each of the worst problems, and a button for the others. */
+export function problemNotices(problems) {
+  const [visible, moreButton] = collapse("problems", problems, 3);
+  const since = (problem) => ` Since ${timestamp(problem.since_unix_s)}. `;
+  return [
+    visible.map((one) => notice(one.level, sentence(one.text), since(one), staleNote(one))),
+    moreButton && h("p.sentence", {}, moreButton),
+  ];
+}
 
 const ACTION_LABELS = { drain: "draining", down: "forced down", up: "forced up", pause: "paused" };
 
@@ -216,6 +248,7 @@ export function activeOverrides(aside = null) {
   return section("active-overrides", "Active overrides", aside, content);
 }
 
+const EVENT_ROWS = 60;
 const EVENT_ICONS = { override: "override", clients: "moved" };
 
 export function eventIconName(event) {
@@ -250,8 +283,9 @@ export function eventList(events, title, { aside = null, withSeconds = false } =
   const wrap = (content) => section("events", title, aside, content);
   if (events === null) return wrap(h("p.empty", {}, "Unknown: the history can't be read."));
   if (!events.length) return wrap(h("p.empty", {}, "No events."));
-  const items = events.map((event) => eventItem(event, withSeconds));
-  return wrap(h("ol", {}, items));
+  const [visible, moreButton] = collapse("events", events, EVENT_ROWS);
+  const items = visible.map((event) => eventItem(event, withSeconds));
+  return wrap([h("ol", {}, items), moreButton]);
 }
 
 /** How many nodes are reporting. Without this, a healthy status would mean little. */

@@ -14,7 +14,7 @@ const bindUnits = (text) =>
 /**
  * Creates an element, as in h("a.link", {href: "#overview"}, "Overview").
  *
- * Attributes that begin with "on" are event listeners. CSS variables, `left` and `top` are styles.
+ * Attributes that begin with "on" are event handlers. CSS variables, `left` and `top` are styles.
  * Attributes and children that are null, undefined or false are omitted. Strings always become
  * text nodes, so markup in a name is harmless.
  */
@@ -27,7 +27,7 @@ export function h(selector, attributes = {}, ...children) {
   for (const [key, value] of Object.entries(attributes)) {
     if (isOmitted(value)) continue;
     if (key.startsWith("on")) {
-      element.addEventListener(key.slice(2), value);
+      element[key] = value; // Unlike a listener, a handler can be copied: see update.js.
     } else if (key.startsWith("--") || key === "left" || key === "top") {
       element.style.setProperty(key, value);
     } else {

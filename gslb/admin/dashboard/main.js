@@ -1,6 +1,7 @@
 // The frame of the dashboard: navigation, sign-in, and when to render a view again.
 import { clock, h, icon } from "/page/draw.js";
 import {
+  NoResponse,
   countries,
   forgetToken,
   get,
@@ -12,7 +13,7 @@ import {
   state,
   subscribe,
 } from "/page/api.js";
-import { navigate, nodeCount } from "/page/components.js";
+import { navigate, nodeCount, notFound } from "/page/components.js";
 import { update } from "/page/update.js";
 import { overviewView } from "/page/overview.js";
 import { serviceView } from "/page/service.js";
@@ -23,8 +24,8 @@ import { overridesView } from "/page/overrides.js";
 import { timelineView } from "/page/timeline.js";
 
 // By the first segment of the URL fragment. `render` takes the other segments, and returns the
-// content. A view is rendered again after `refresh_ms`, and at once when clients move. A view
-// without `refresh_ms` only changes through its `onClusterUpdate`.
+// content. A view is rendered again after `refresh_ms`, and unless it `isCostly`, at once when
+// clients move. A view without `refresh_ms` only changes through its `onClusterUpdate`.
 const VIEWS = {
   overview: overviewView,
   service: serviceView,
@@ -34,7 +35,9 @@ const VIEWS = {
   overrides: overridesView,
   time: timelineView,
 };
-const IP_ADDRESS = /^[\d.]+(\/\d+)?$|:/;
+const TOKEN_FRAGMENT = /^#token=(\S+)/;
+// A view whose refresh is this much overdue says how old it is.
+const LATE_MS = 5000;
 const PRESS_MAX_MS = 3000;
 const CLICK_MS = 200;
 
@@ -42,11 +45,17 @@ const main = document.getElementById("main");
 
 function currentRoute() {
   const [name, ...segments] = location.hash.slice(1).split("/");
-  return Object.hasOwn(VIEWS, name) ? { name, segments } : { name: "overview", segments: [] };
+  return { name: name || "overview", segments };
 }
 
-// The search field finds a country, a region or a service. With an IP address and Enter, it shows
-// the region of that address. The key "/" focuses it.
+const unknownView = (name) => ({
+  render: () => notFound("view", name, Object.keys(VIEWS), (view) => `#${view}`),
+});
+
+const viewOf = (name) => (Object.hasOwn(VIEWS, name) ? VIEWS[name] : unknownView(name));
+
+// The search field finds a country, a region or a service. Any other text, such as an IP address,
+// is looked up as a client. The key "/" focuses it.
 function searchField() {
   const routes = new Map();
   const suggestions = h("datalist", { id: "suggestions" });
@@ -70,12 +79,14 @@ function searchField() {
     onfocus: fillSuggestions,
     onkeydown: (event) => {
       const text = field.value.trim();
-      if (event.key === "Enter" && IP_ADDRESS.test(text)) {
-        open(`service/${state.service}/${encodeURIComponent(text)}`);
-      }
+      if (event.key !== "Enter" || !text) return;
+      const lookup = `service/${state.service}/${encodeURIComponent(text)}`;
+      open(routes.get(text) ?? routes.get(text.toLowerCase()) ?? lookup);
     },
-    oninput: () => {
-      if (routes.has(field.value)) open(routes.get(field.value));
+    // Only for a chosen suggestion: who has typed "region-1" may be about to add a 2.
+    oninput: ({ inputType = "insertReplacementText" }) => {
+      const isChosen = inputType === "insertReplacementText";
+      if (isChosen && routes.has(field.value)) open(routes.get(field.value));
     },
   });
   return [field, suggestions];
@@ -96,9 +107,9 @@ function createHeader() {
 }
 
 // An unchanged element keeps the focus, and a screen reader doesn't announce it again.
-function replaceIfChanged(parent, element) {
-  if (!element) parent.replaceChildren();
-  else if (!element.isEqualNode(parent.firstChild)) parent.replaceChildren(element);
+function replaceIfChanged(parent, ...content) {
+  const fresh = h("div", {}, content);
+  if (fresh.innerHTML !== parent.innerHTML) update(parent, [...fresh.childNodes]);
 }
 
 // The impact on clients if there is one, or else the worst problem if it pages.
@@ -106,22 +117,35 @@ const worstNews = ({ impact, problems }) =>
   [impact, ...problems].find(({ level }) => level === "page");
 
 function titleStatus(cluster) {
+  if (state.isRevoked) return "? signed out";
+  if (state.unreachableSince) return `? ${cluster.node} is not responding`;
   const worst = worstNews(cluster);
   if (worst) return `✕ ${worst.component ?? worst.text}`;
   return cluster.ok ? "✓ healthy" : "? unknown";
 }
 
-// The banner above the view, or null. The overview has the same information in its heading.
-function alarm(viewName) {
-  if (state.unreachableSince) {
-    return h(
+const isLate = ({ refresh_ms }) =>
+  main.className.startsWith("view-") && performance.now() - renderedAt > refresh_ms + LATE_MS;
+
+// Says why the view is out of date, and since when, if it is.
+function ageWarning(view) {
+  const warning = (reason, since_ms) =>
+    h(
       "p.alarm",
       { role: "alert" },
       icon("unknown"),
-      `${state.cluster.node} is not responding: showing data from ${clock(state.unreachableSince)}`,
+      `${reason}: showing data from ${clock(since_ms)}`,
     );
+  if (state.unreachableSince) {
+    return warning(`${state.cluster.node} is not responding`, state.unreachableSince);
   }
-  if (!worstNews(state.cluster) || viewName === "overview") return null;
+  return isLate(view) && warning("This view is waiting for an update", renderedTime_ms);
+}
+
+// The banner above the view, if any. A current overview has the same information in its heading.
+function alarm(view) {
+  const isInHeading = main.className === "view-overview" && !isLate(view);
+  if (state.unreachableSince || !worstNews(state.cluster) || isInHeading) return null;
   const { text, cause, since_unix_s } = state.cluster.impact;
   const since = since_unix_s ? `, since ${clock(since_unix_s * 1000)}` : "";
   const sentences = [`${text || "Unknown"}${since}`, cause].filter(Boolean);
@@ -134,8 +158,11 @@ function updateHeader() {
   for (const link of document.querySelectorAll("#head nav a")) {
     link.ariaCurrent = link.hash === `#${name}` ? "page" : null;
   }
-  replaceIfChanged(document.getElementById("alarm"), alarm(name));
-  replaceIfChanged(document.getElementById("node-count"), nodeCount());
+  const view = viewOf(name);
+  const isHeard = !state.isRevoked && !state.unreachableSince;
+  const banners = !state.isRevoked && [ageWarning(view), alarm(view)];
+  replaceIfChanged(document.getElementById("alarm"), banners);
+  replaceIfChanged(document.getElementById("node-count"), isHeard && nodeCount());
   document.getElementById("clock").textContent = clock(nodeTime());
 }
 
@@ -163,14 +190,18 @@ let pressedUntil = 0;
 addEventListener("pointerdown", () => {
   pressedUntil = performance.now() + PRESS_MAX_MS;
 });
-addEventListener("pointerup", () => {
-  pressedUntil = performance.now() + CLICK_MS;
-});
-const isInteracting = () => performance.now() < pressedUntil || getSelection().type === "Range";
+for (const release of ["pointerup", "pointercancel"]) {
+  addEventListener(release, () => {
+    pressedUntil = performance.now() + CLICK_MS;
+  });
+}
+const isPressed = () => performance.now() < pressedUntil;
 
 let latestRender = 0;
 let finishedRender = 0;
+let attemptedAt = 0;
 let renderedAt = 0;
+let renderedTime_ms = 0; // `renderedAt` by the node's clock
 let isOutdated = false;
 
 // Renders the current view in one step, once it has all its data, so that nothing flickers.
@@ -182,37 +213,44 @@ async function render(reason) {
   updateHeader();
   // The previous view stays, faded, until this one is ready.
   if (reason === "navigation") main.ariaBusy = "true";
-  let content;
+  let content = null;
   try {
-    content = await VIEWS[name].render(...segments);
+    content = await viewOf(name).render(...segments);
   } catch (error) {
     if (isUnauthorized(error)) return showSignIn();
-    content = [h("h1", {}, "This view could not be loaded"), h("p", {}, `${error.message}.`)];
+    // Without a response, the last data is better than none. The header says how old it is.
+    if (reason !== "refresh" || !(error instanceof NoResponse)) {
+      content = [h("h1", {}, "This view could not be loaded"), h("p", {}, `${error.message}.`)];
+    }
   }
   if (thisRender !== latestRender) return; // Another view was requested in the meantime.
   finishedRender = thisRender;
+  attemptedAt = performance.now();
   main.ariaBusy = null;
-  if (reason === "refresh" && isInteracting()) {
+  if (!content) return;
+  if (reason === "refresh" && isPressed()) {
     isOutdated = true;
     return;
   }
-  renderedAt = performance.now();
+  renderedAt = attemptedAt;
+  renderedTime_ms = nodeTime();
   main.className = `view-${name}`;
   update(main, content, { keepFields: reason !== "navigation" });
+  updateHeader();
 }
 
 // Called with each change of the state, and without an argument by a timer.
 function refresh(change) {
+  updateHeader();
   if (main.className === "signin") return;
   if (change === "revoked") return showSignIn("Your token is no longer valid");
-  updateHeader();
-  const view = VIEWS[currentRoute().name];
+  const view = viewOf(currentRoute().name);
   if (change === "cluster") view.onClusterUpdate?.();
-  if (change === "steering" || change === "loaded") isOutdated = true;
+  if ((change === "steering" || change === "loaded") && !view.isCostly) isOutdated = true;
   const isDue =
-    view.refresh_ms && (isOutdated || performance.now() - renderedAt >= view.refresh_ms);
+    view.refresh_ms && (isOutdated || performance.now() - attemptedAt >= view.refresh_ms);
   const isRendering = finishedRender !== latestRender;
-  if (isDue && !isRendering && !state.unreachableSince && !document.hidden && !isInteracting()) {
+  if (isDue && !isRendering && !state.unreachableSince && !document.hidden && !isPressed()) {
     render("refresh");
   }
 }
@@ -257,17 +295,20 @@ function showSignIn(message = "") {
 }
 
 async function initialize() {
-  const token = location.hash.match(/^#token=(\S+)/)?.[1];
+  const token = location.hash.match(TOKEN_FRAGMENT)?.[1];
+  let refusal = "";
   if (token) {
     // `gslb demo` prints such a URL. The token must not stay in the address bar.
     history.replaceState(null, "", "#overview");
-    await signIn(token).catch(() => {});
+    await signIn(token).catch((error) => {
+      refusal = error.message;
+    });
   }
   try {
     state.user = await get("/session");
     await start();
   } catch (error) {
-    if (isUnauthorized(error)) return showSignIn();
+    if (isUnauthorized(error)) return showSignIn(refusal);
     main.replaceChildren(
       h("h1", {}, "This node is not responding"),
       h("p", {}, `${error.message}. `, h("a", { href: "/" }, "Try again")),
@@ -280,12 +321,22 @@ async function initialize() {
   setInterval(refresh, 500);
   addEventListener("selection", () => render("selection"));
   addEventListener("hashchange", () => {
+    if (TOKEN_FRAGMENT.test(location.hash)) return;
     render("navigation");
     scrollTo(0, 0);
   });
-  render("navigation");
+  // A browser may suspend a hidden tab. Its title then can't follow the cluster.
+  document.addEventListener("freeze", () => {
+    document.title = "gslb";
+  });
+  if (refusal) showSignIn(refusal);
+  else render("navigation");
 }
 
+// A URL that differs only in its fragment doesn't load an open tab again.
+addEventListener("hashchange", () => {
+  if (TOKEN_FRAGMENT.test(location.hash)) location.reload();
+});
 document.querySelector(".skip").addEventListener("click", (event) => {
   event.preventDefault();
   main.focus();

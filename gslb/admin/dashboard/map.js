@@ -127,7 +127,8 @@ function labelCandidates({ left, top, right, bottom }, label) {
 }
 
 // Places labels where there is room, by priority. The others appear on hover and focus.
-function placeLabels(container, markers) {
+function placeLabels(container) {
+  const markers = [...container.querySelectorAll(".marker")];
   const frame = container.getBoundingClientRect();
   const iconRects = new Map();
   for (const marker of markers) {
@@ -201,7 +202,9 @@ export function map(allFlows, regions, { zoom = false, forwarded = [] } = {}) {
   const markers = regions
     .filter((region) => isInside(viewBox, project(region)))
     .map((region) => regionMarker(region, viewBox));
-  const container = h(regions.length > MANY_REGIONS ? "div.map.many" : "div.map", {}, svg, markers);
-  new ResizeObserver(() => placeLabels(container, markers)).observe(container);
-  return container;
+  // The markers are placed in percent of an element that has nothing but the picture.
+  const frame = h("div.frame", {}, svg, markers);
+  // Not `frame`: an update may move its children into the element of an earlier render.
+  new ResizeObserver(() => svg.isConnected && placeLabels(svg.parentElement)).observe(svg);
+  return h(regions.length > MANY_REGIONS ? "div.map.many" : "div.map", {}, frame);
 }

@@ -19,12 +19,15 @@ import {
   countries,
   flowsOf,
   forwarded,
+  hasMeasuredShares,
   isSample,
   loadClients,
   loadRegionShares,
+  namesCountry,
   nodeTime,
   regionShares,
   regions,
+  serviceNamed,
   state,
 } from "/page/api.js";
 import {
@@ -41,6 +44,8 @@ import {
   estimateNote,
   eventList,
   link,
+  notFound,
+  notice,
   overrideUrl,
   recentPlot,
   regionIcon,
@@ -48,6 +53,7 @@ import {
   section,
   select,
   sentence,
+  staleNote,
   table,
 } from "/page/components.js";
 import { map } from "/page/map.js";
@@ -138,8 +144,7 @@ function problemItem(problem) {
       elapsed(problem.since_unix_s),
     ),
     h("p", {}, sentence(problem.text)),
-    problem.stale &&
-      h("p.muted", {}, `No recent report from ${problem.nodes.join(", ")}: this may be resolved.`),
+    problem.stale && h("p.muted", {}, staleNote(problem)),
     problem.command && suggestedCommand(problem),
   );
 }
@@ -211,13 +216,14 @@ const canEstimateCountries = (service) =>
 const servedBy = (country, service) =>
   largestFirst(afterForwarding(Object.fromEntries(country.to), service));
 
-function mapSection(service, countryCode) {
+function mapSection(service, requestedCountry) {
   const markers = regions(service).map((region) => ({ ...region, note: markerNote(region) }));
   const worldMap = map(flowsOf(service), markers, { forwarded: forwarded(service) });
   worldMap.append(mapLegend(service));
 
   const knownCountries = countries(service).filter((country) => country.code);
-  const selected = knownCountries.find((country) => country.code === countryCode);
+  const selected = knownCountries.find(({ code }) => namesCountry(requestedCountry, code));
+  const countryCode = selected?.code ?? "";
   if (selected) {
     worldMap.classList.add("selected");
     for (const path of worldMap.querySelectorAll(`[data-country="${CSS.escape(countryCode)}"]`)) {
@@ -256,9 +262,18 @@ function mapSection(service, countryCode) {
       h("h2", {}, "Clients"),
       h("p", {}, "of ", serviceMenu, " in ", countryMenu, " ", answer),
     ),
+    requestedCountry &&
+      !selected &&
+      notice(
+        "unknown",
+        `No client in “${requestedCountry}” is known, so this shows all countries.`,
+      ),
     worldMap,
   );
 }
+
+const unknownClients = ({ message }) =>
+  section("world", "Clients", null, h("p.empty", {}, `Unknown: ${message}.`));
 
 function severity(region) {
   if (region.state === "down" || region.problem?.level === "page") return 3;
@@ -282,7 +297,9 @@ function regionOverrideLink(region) {
 function regionTable(service) {
   const shares = regionShares(service);
   const share = (region) => shares[region.name] || 0;
-  const rows = regions().sort((a, b) => severity(b) - severity(a) || share(b) - share(a));
+  const rows = regions().sort(
+    (a, b) => severity(b) - severity(a) || share(b) - share(a) || b.share - a.share,
+  );
   const clientsCell = (region) => [
     bar(region.sentShare),
     h("span.number", {}, clientShare(region.sentShare, region.isEstimate)),
@@ -301,7 +318,7 @@ function regionTable(service) {
   return section(
     "regions",
     "Regions",
-    h("p", {}, `all services, ${PERIOD}`),
+    h("p", {}, `all services, ${PERIOD}`, !hasMeasuredShares() && "; shares by client networks"),
     table("Regions", columns, rows, { limit: REGION_ROWS }),
     estimateNote(rows),
   );
@@ -377,13 +394,22 @@ function requestsByService() {
 
 // #overview/COUNTRY/SERVICE. It shows one service by default, because the average of services with
 // different policies looks like broken steering.
-async function render(countryCode = "", encodedService = "") {
-  const requested = decodeURIComponent(encodedService);
-  if (requested === ALL_SERVICES) state.service = "";
-  else if (state.services.some(({ name }) => name === requested)) state.service = requested;
+async function render(...segments) {
+  const [country = "", requested = ""] = segments.map(decodeURIComponent);
+  if (requested === ALL_SERVICES) {
+    state.service = "";
+  } else if (requested) {
+    const found = await serviceNamed(requested);
+    const names = state.services.map(({ name }) => name);
+    if (!found) return notFound("service", requested, names, (name) => `#overview//${name}`);
+    state.service = found.name;
+  }
   const { service } = state;
   // Show the problems even if the map has no data.
-  await Promise.allSettled([loadClients(service), loadRegionShares()]);
+  const [{ reason: mapError }] = await Promise.allSettled([
+    loadClients(service),
+    loadRegionShares(),
+  ]);
   return [
     summary(),
     h(
@@ -400,9 +426,9 @@ async function render(countryCode = "", encodedService = "") {
       h(
         "div.main-column",
         {},
-        mapSection(service, countryCode),
+        mapError ? unknownClients(mapError) : mapSection(service, country),
         regionTable(service),
-        h("div.pair", {}, requestsByService(), countryTable(service)),
+        h("div.pair", {}, requestsByService(), !mapError && countryTable(service)),
       ),
     ),
   ];

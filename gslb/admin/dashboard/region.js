@@ -27,9 +27,10 @@ import {
   lastCheck,
   link,
   navigate,
+  notFound,
   notice,
   overrideUrl,
-  problemNotice,
+  problemNotices,
   recentPlot,
   regionIcon,
   section,
@@ -219,20 +220,28 @@ function heading(region, allRegions) {
 
 // #region/NAME/SECONDS/POOL. Without a name, it shows the first region that has a problem. The other
 // two select the history.
-async function render(requestedName, span_s, pool) {
+async function render(...segments) {
+  const [requestedName, span_s, pool] = segments.map(decodeURIComponent);
   await loadRegionShares().catch(() => {});
   const allRegions = regions();
-  const region =
-    allRegions.find(({ name }) => name === requestedName) ||
-    allRegions.find(({ problem }) => problem) ||
-    allRegions[0];
+  const region = requestedName
+    ? allRegions.find(({ name }) => name === requestedName)
+    : (allRegions.find(({ problem }) => problem) ?? allRegions[0]);
+  if (!region) {
+    const names = allRegions.map(({ name }) => name);
+    return notFound("region", requestedName, names, (name) => `#region/${name}`);
+  }
   refreshDrills();
   const details = await get(`/regions/${encodeURIComponent(region.name)}`);
+  const pools = Object.keys(details.pools);
+  if (pool && pools.length && !pools.includes(pool)) {
+    return notFound("pool", pool, pools, (name) => `#region/${region.name}/${span_s}/${name}`);
+  }
   const history = details.servers.length > 0 && serverHistory(region.name, span_s, pool);
   const problems = state.cluster.problems.filter((problem) => isInRegion(problem, region.name));
   return [
     heading(region, allRegions),
-    problems.slice(0, 4).map(problemNotice),
+    problemNotices(problems),
     drillNotice(region),
     h("div.columns.even", {}, observerSection(details.evidence), trafficSection(region)),
     unlistedNotice(details),

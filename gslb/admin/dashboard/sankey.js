@@ -2,7 +2,7 @@
 // width is proportional to the number of clients.
 import { clientShare, h, icon, sum } from "/page/draw.js";
 
-// In pixels. The last row, which sums up the remaining countries, is twice as high.
+// In pixels. The last row, which may sum up the remaining countries, is twice as high.
 const ROW_HEIGHT = 30;
 const BAND_WIDTH_MAX = 27;
 const BLOCK_HEIGHT_MIN = 20;
@@ -54,7 +54,7 @@ function drawBands(countries, blocks, pixelsPerShare) {
       nextBandTop += width;
       block.nextBandTop += width;
       bands.push(
-        h(isLast ? "path.rest" : "path", {
+        h(country.isRest ? "path.rest" : "path", {
           d: `M0 ${leftY}C45 ${leftY} 55 ${rightY} 100 ${rightY}`,
           "stroke-width": Math.max(1, width).toFixed(1),
         }),

@@ -3,6 +3,7 @@ import { count, counted, h, icon } from "/page/draw.js";
 import { get } from "/page/api.js";
 import {
   SERVER,
+  collapse,
   isFailing,
   lastCheck,
   notice,
@@ -40,6 +41,22 @@ function summary({ total, matching, not_searched }, search) {
   return `${count(matching)} of ${count(total - not_searched)} ${noun} match`;
 }
 
+function unknownRegions(reasons) {
+  const names = Object.keys(reasons);
+  const [visible, moreButton] = collapse(
+    "unknown regions",
+    names,
+    3,
+    "more regions without a list",
+  );
+  return [
+    visible.map((region) =>
+      notice("unknown", "The servers of ", regionLink(region), ` are unknown: ${reasons[region]}.`),
+    ),
+    moreButton && h("p.sentence", {}, moreButton),
+  ];
+}
+
 // #servers/SEARCH
 async function render(encodedSearch = "") {
   const search = decodeURIComponent(encodedSearch);
@@ -56,9 +73,7 @@ async function render(encodedSearch = "") {
   const omitted = result.matching - result.servers.length;
   return [
     h("header.title", {}, h("h1", {}, "Servers"), status, field),
-    Object.entries(result.unknown_regions).map(([region, reason]) =>
-      notice("unknown", "The servers of ", regionLink(region), ` are unknown: ${reason}.`),
-    ),
+    unknownRegions(result.unknown_regions),
     result.not_searched > 0 &&
       notice(
         "unknown",

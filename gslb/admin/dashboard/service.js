@@ -3,12 +3,12 @@ import { clientShare, count, counted, h, icon, sum, wholePercent } from "/page/d
 import {
   ApiError,
   countries,
-  countryName,
   get,
   isInRegion,
   isUnauthorized,
   loadClients,
   regions,
+  serviceNamed,
   state,
 } from "/page/api.js";
 import {
@@ -18,7 +18,9 @@ import {
   errorColumn,
   estimateNote,
   navigate,
-  problemNotice,
+  notFound,
+  notice,
+  problemNotices,
   regionIcon,
   regionLink,
   section,
@@ -30,6 +32,7 @@ import { sankey } from "/page/sankey.js";
 // The diagram groups further countries and regions as "others".
 const DIAGRAM_COUNTRIES = 13;
 const DIAGRAM_REGIONS = 10;
+const TRACE_ROWS = 5;
 const ADDRESS_MAX = 64; // characters; an IPv6 prefix has at most 49
 
 function mergeCountries(group) {
@@ -41,7 +44,8 @@ function mergeCountries(group) {
     }
   }
   const to = Object.entries(byRegion);
-  return { name: `${group.length} others`, share: total, isEstimate: group[0].isEstimate, to };
+  const { isEstimate } = group[0];
+  return { name: `${group.length} others`, share: total, isEstimate, isRest: true, to };
 }
 
 const mergeRegions = (group) => ({
@@ -82,6 +86,12 @@ function upCell(region) {
   return region.votes ? `${region.votes_up}/${region.votes}` : "up";
 }
 
+// A standby fails the check for the leader, which is no fault.
+const traceIcon = ({ state, region_state, excluded_by }) =>
+  icon(excluded_by === "leader" && region_state === "up" ? "standby" : state);
+
+const distanceCell = ({ distance_km }) => (distance_km === null ? "–" : `${count(distance_km)} km`);
+
 const hasWeight = (region) => region.rank !== null && ["up", "unknown"].includes(region.state);
 
 const FACTORS = {
@@ -95,9 +105,10 @@ const FACTORS = {
 const TRACE_COLUMNS = [
   [
     "Region",
-    (region) => [icon(region.state), region.selected ? h("b", {}, region.name) : region.name],
+    (region) => [traceIcon(region), region.selected ? h("b", {}, region.name) : region.name],
   ],
   ["Allowed", allowedCell],
+  ["Distance", distanceCell, "number.desktop-only"],
   ["Up", upCell],
   ...Object.entries(FACTORS).map(([key, label]) => [
     label,
@@ -120,9 +131,35 @@ function reasons(region) {
     .map(([key, label]) => `${label} of ${region.name}: ${region.traffic_weight[key].reason}`);
 }
 
-// Shows a response of /explain. `lead` is the start of the sentence that names the region.
-function trace(explanation, lead) {
-  const { answers, location, client } = explanation;
+// Says which regions the clients of a country get, and why. `lookUp` shows one of their networks.
+function countryResult({ name, measured, shares }, lookUp) {
+  const regionName = ({ region }) => region || "no region";
+  const share = (row) => clientShare(row.share, !measured);
+  const example = ({ network }) =>
+    network && h("button.more", { onclick: () => lookUp(network) }, network);
+  const columns = [
+    ["Region", regionName],
+    ["Networks", share, "number"],
+    ["For example", example, "desktop-only"],
+    ["Reason", (row) => row.reason, "text"],
+  ];
+  const largest = shares
+    .slice(0, 3)
+    .map((row, index) => [
+      index ? ", " : "",
+      h("span.name", {}, `${regionName(row)} ${share(row)}`),
+    ]);
+  const others = shares.length > 3 && ` and ${counted(shares.length - 3, "other")}`;
+  return [
+    h("p.result", {}, `Clients in ${name} get `, largest, others),
+    table("The regions of this country", columns, shares, { limit: 5 }),
+    estimateNote([{ isEstimate: !measured }]),
+  ];
+}
+
+// Shows a response of /explain, as `gslb explain` does.
+function trace(explanation, lookUp) {
+  const { answers, location, client, country, reason } = explanation;
   const answer = answers.A.regions.length ? answers.A : answers.AAAA;
   const addresses = answer.addresses.join(", ") || "no address";
   const locationName = location
@@ -130,35 +167,42 @@ function trace(explanation, lead) {
     : "an unknown location";
   const notes = [
     explanation.summary,
+    reason && `Reason: ${reason}.`,
     ...explanation.spillover.map((text) => `${text}.`),
-    ...explanation.regions.slice(0, 5).flatMap(reasons),
+    ...explanation.regions.slice(0, TRACE_ROWS).flatMap(reasons),
+    ...explanation.family_notes,
+    explanation.claim_note,
+    explanation.subnet_note,
+  ];
+  const caveats = [
+    explanation.stale && "Some regions have only their last known state.",
+    explanation.seen_from &&
+      `This is the view of the node in ${explanation.seen_from}. The edges may answer differently.`,
+    ...explanation.worker_problems.map((text) => `This node: ${text}.`),
   ];
   return [
+    caveats.filter(Boolean).map((text) => notice("unknown", text)),
+    country && countryResult(country, lookUp),
     h(
-      "p.result",
+      country ? "p.result.example" : "p.result",
       {},
-      `${lead} `,
-      h("b", {}, answer.regions[0] || "no region"),
+      `${country ? "For example, " : ""}${client} gets `,
+      h("b", {}, answer.regions.join(", ") || "no region"),
       h("small", {}, `${addresses} for ${answer.ttl_s} s. ${client} is in ${locationName}.`),
     ),
-    explanation.family_notes.map((text) => h("p.sentence", {}, text)),
-    table("Regions and the reasons", TRACE_COLUMNS, explanation.regions, { limit: 5 }),
-    notes.map((text) => h("p.sentence", {}, text)),
+    table("Regions and the reasons", TRACE_COLUMNS, explanation.regions, { limit: TRACE_ROWS }),
+    notes.filter(Boolean).map((text) => h("p.sentence", {}, text)),
   ];
 }
 
-// Explains the answer for `address` if there is one, and otherwise for `country`.
-async function fetchTrace(name, address, country, downRegion) {
+// Returns the response of /explain as `explanation`, or else why there is none as `refusal`.
+async function fetchExplanation(name, client, without) {
+  if (!client) return { refusal: "No client is known. Enter an IP address." };
   try {
-    const explanation = await get("/explain", {
-      name,
-      client: address || country.network,
-      ...(downRegion && { without: downRegion }),
-    });
-    return trace(explanation, address ? `${explanation.client} gets` : "They get");
+    return { explanation: await get("/explain", { name, client, ...(without && { without }) }) };
   } catch (error) {
     if (!(error instanceof ApiError) || isUnauthorized(error)) throw error;
-    return h("p.refused", {}, icon("ticket"), ` ${error.message}`);
+    return { refusal: error.message };
   }
 }
 
@@ -167,8 +211,8 @@ function addressForm(address, onSubmit) {
     name: "address",
     value: address,
     maxlength: ADDRESS_MAX,
-    placeholder: "IP address, such as 81.2.69.142",
-    "aria-label": "IP address",
+    placeholder: "IP address or country",
+    "aria-label": "IP address or country",
     autocomplete: "off",
     spellcheck: "false",
   });
@@ -180,27 +224,25 @@ function addressForm(address, onSubmit) {
   return h("form.sentence.actions", { onsubmit: submit }, field, h("button.button", {}, "Look up"));
 }
 
-// `client` is a country code, an IP address or a prefix; "" is the country with the most clients.
+// `client` is a country, an IP address or a prefix; "" is the country with the most clients.
 // `downRegion` is a region that is assumed to be down, and `claimedName` a name to look up, or "".
 async function lookupSection(service, client, downRegion, claimedName) {
   const knownCountries = countries(service.name).filter((country) => country.code);
-  let code = "";
-  if (client === "") code = knownCountries[0]?.code ?? "";
-  else if (/^[A-Z]{2}$/.test(client)) code = client;
-  const country = knownCountries.find((candidate) => candidate.code === code);
-  const address = code ? "" : client;
-
-  let result;
-  if (address || country) {
-    result = await fetchTrace(claimedName || service.name, address, country, downRegion);
-  } else {
-    const origin = code ? ` from ${countryName(code)}` : "";
-    result = h("p.empty", {}, `No recent queries${origin}. Enter an IP address.`);
-  }
-
+  const { explanation, refusal } = await fetchExplanation(
+    claimedName || service.name,
+    client || knownCountries[0]?.code,
+    downRegion,
+  );
   const selectClient = (value) => select("service", service.name, value, downRegion, claimedName);
-  const countryOptions = knownCountries.map((option) => [option.code, option.name]);
-  if (!country) countryOptions.unshift([code, code ? countryName(code) : "choose a country"]);
+  const result = explanation
+    ? trace(explanation, selectClient)
+    : h("p.refused", {}, icon("ticket"), ` ${refusal}`);
+
+  const { code = "", name = "choose a country" } = explanation?.country ?? {};
+  const countryOptions = knownCountries
+    .map((option) => [option.code, option.name])
+    .sort((a, b) => a[1].localeCompare(b[1]));
+  if (!countryOptions.some(([option]) => option === code)) countryOptions.unshift([code, name]);
   const failureOptions = [
     ["", "nothing changes"],
     ...service.regions.map((region) => [region, `${region} were down`]),
@@ -209,7 +251,7 @@ async function lookupSection(service, client, downRegion, claimedName) {
     "explain",
     claimedName ? `Client lookup for ${claimedName}` : "Client lookup",
     null,
-    addressForm(address, selectClient),
+    addressForm(client === code ? "" : client, selectClient),
     h(
       "p.sentence",
       {},
@@ -251,7 +293,7 @@ const claimText = ({ region, reason }) => (reason ? `${region}: ${reason}` : reg
 
 // The names that clusters claim, those in trouble first. Each links to its client lookup.
 async function claimSection(service, client) {
-  const { total, names } = await get("/claims", { service: service.name });
+  const { total, names, stale_regions } = await get("/claims", { service: service.name });
   const link = ({ name }) => {
     const route = [service.name, client, "", name].map(encodeURIComponent).join("/");
     return h("a", { href: `#service/${route}` }, name);
@@ -264,7 +306,15 @@ async function claimSection(service, client) {
   const content = total
     ? table("The claimed names and their regions", columns, names, { limit: 8 })
     : h("p.empty", {}, "No cluster claims a name.");
-  return section("claims", "Claimed names", h("p", {}, counted(total, "name")), content);
+  const listed = names.length < total ? `, ${count(names.length)} listed` : "";
+  return section(
+    "claims",
+    "Claimed names",
+    h("p", {}, counted(total, "name"), listed),
+    stale_regions.length > 0 &&
+      notice("unknown", `The claims of ${stale_regions.join(", ")} may be out of date.`),
+    content,
+  );
 }
 
 function heading(service, client) {
@@ -287,23 +337,29 @@ const affects = (problem, service) =>
 
 // #service/NAME/CLIENT/DOWN_REGION/CLAIMED_NAME
 async function render(...segments) {
-  const [requestedName = "", client = "", assumedDown = "", claimedName = ""] =
+  const [requestedName = "", client = "", downRegion = "", claimedName = ""] =
     segments.map(decodeURIComponent);
-  const service =
-    state.services.find(({ name }) => name === (requestedName || state.service)) ||
-    state.services[0];
-  if (!service) return [h("h1", {}, "Services"), h("p.empty", {}, "No service is configured.")];
+  const wanted = requestedName || state.service || state.services[0]?.name;
+  if (!wanted) return [h("h1", {}, "Services"), h("p.empty", {}, "No service is configured.")];
+  const service = await serviceNamed(wanted);
+  if (!service) {
+    const names = state.services.map(({ name }) => name);
+    return notFound("service", wanted, names, (name) => `#service/${name}`);
+  }
+  if (downRegion && !service.regions.includes(downRegion)) {
+    const url = (name) => `#service/${service.name}/${encodeURIComponent(client)}/${name}`;
+    return notFound("region", downRegion, service.regions, url);
+  }
   state.service = service.name;
   await loadClients(service.name);
   const distribution = distributionSection(service);
   const traffic = regionSection(service);
-  const downRegion = service.regions.includes(assumedDown) ? assumedDown : "";
   const lookup = await lookupSection(service, client, downRegion, claimedName);
   const claims = service.takes_claims && (await claimSection(service, client));
   const problems = state.cluster.problems.filter((problem) => affects(problem, service));
   return [
     heading(service, client),
-    problems.slice(0, 3).map(problemNotice),
+    problemNotices(problems),
     h("div.columns.even", {}, distribution, h("div.main-column", {}, lookup, claims, traffic)),
   ];
 }

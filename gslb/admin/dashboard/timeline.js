@@ -16,15 +16,19 @@ import {
   percent,
   valueAxis,
 } from "/page/draw.js";
-import { get, nodeTime } from "/page/api.js";
+import { get, nodeTime, state } from "/page/api.js";
 import {
   ERROR_RATE_MAX,
   SEEN_BY_CLIENTS,
+  collapse,
+  disclosure,
   eventIconName,
   eventItem,
   eventList,
   isoTime,
+  link,
   navigate,
+  notice,
   section,
   timestamp,
 } from "/page/components.js";
@@ -38,6 +42,12 @@ const SPANS = [
 ];
 const DEFAULT_SPAN_S = 900;
 const REGION_ROWS = 6;
+const INCIDENT_ROWS = 10;
+const EVENTS_MAX = 1000; // before those of several nodes are merged
+// The node reads the whole range for each refresh, so a longer one is refreshed less often.
+const REFRESH_MIN_MS = 5000;
+const REFRESH_MAX_MS = 60_000;
+const REFRESHES_PER_SPAN = 400;
 // Events that are closer than this fraction of the axis share one mark.
 const MARK_DISTANCE_MIN = 0.016;
 const KEY_STEPS = { ArrowLeft: -1, ArrowRight: 1, PageUp: -20, PageDown: 20 };
@@ -119,6 +129,12 @@ function nearestIndex(times, unix_ms) {
   return nearest;
 }
 
+// Where the user has moved the cursor, in Unix milliseconds, so that a refresh leaves it there.
+let pointed_ms = null;
+addEventListener("hashchange", () => {
+  pointed_ms = null;
+});
+
 // Adds a cursor that follows the pointer and the arrow keys, and calls `onMove` with its index in
 // `times`. Without the pointer, it rests at `selected_ms`, or else at the end.
 function addCursor(timeline, times, range, selected_ms, onMove) {
@@ -128,6 +144,10 @@ function addCursor(timeline, times, range, selected_ms, onMove) {
     cursor.setAttribute("aria-valuetext", clock(times[index] * 1000));
     cursor.style.setProperty("--x", position(range, times[index]));
     onMove(index);
+  };
+  const pointAt = (index) => {
+    pointed_ms = times[index] * 1000;
+    moveTo(index);
   };
   const cursor = h("i.cursor", {
     role: "slider",
@@ -139,22 +159,24 @@ function addCursor(timeline, times, range, selected_ms, onMove) {
       const step = KEY_STEPS[event.key];
       if (!step) return;
       event.preventDefault();
-      moveTo(clamp(Number(cursor.getAttribute("aria-valuenow")) + step, 0, lastIndex));
+      pointAt(clamp(Number(cursor.getAttribute("aria-valuenow")) + step, 0, lastIndex));
     },
   });
   const pointerIndex = (event) => {
-    const { left, width } = timeline.querySelector(".row div").getBoundingClientRect();
+    const { left, width } = event.currentTarget.querySelector(".row div").getBoundingClientRect();
     const fraction = clamp((event.clientX - left) / width, 0, 1);
     return nearestIndex(times, range.from + fraction * range.span);
   };
   const restIndex = selected_ms ? nearestIndex(times, selected_ms) : lastIndex;
-  timeline.addEventListener("pointermove", (event) => moveTo(pointerIndex(event)));
-  timeline.addEventListener("pointerleave", () => moveTo(restIndex));
-  timeline.addEventListener("click", (event) =>
-    navigate(`time/${isoTime(times[pointerIndex(event)] * 1000)}/${range.span / 1000}`),
-  );
+  timeline.onpointermove = (event) => pointAt(pointerIndex(event));
+  timeline.onpointerleave = () => {
+    pointed_ms = null;
+    moveTo(restIndex);
+  };
+  timeline.onclick = (event) =>
+    navigate(`time/${isoTime(times[pointerIndex(event)] * 1000)}/${range.span / 1000}`);
   timeline.append(cursor);
-  moveTo(restIndex);
+  moveTo(pointed_ms ? nearestIndex(times, pointed_ms) : restIndex);
 }
 
 function timeAxis(range) {
@@ -177,54 +199,80 @@ function spanLinks(range, selected_ms) {
   return h("nav.spans", { "aria-label": "Time range" }, links);
 }
 
-// The beginning and the end of a problem are recorded a while after they have happened.
-function backdated(event) {
-  if (event.kind !== "problem") return event;
-  const at_ms = Date.parse(event.details.ended_at ?? event.details.started_at);
-  return { ...event, at: at_ms / 1000 || event.at };
-}
+const milestoneItem = ({ phase, at_unix_s, text }) => [
+  h("dt", {}, phase),
+  h("dd.muted", {}, at_unix_s && timestamp(at_unix_s, true)),
+  h("dd", {}, text),
+];
 
-const shownEvents = (events, range) =>
-  events
-    .filter((event) => event.kind !== "alert")
-    .map(backdated)
-    .filter((event) => event.at >= Math.floor(range.from / 1000))
-    .sort((one, other) => one.at - other.at);
-
-function incidentItem({ text, level, from_unix_s, to_unix_s, ticket_from_unix_s, steps }, range) {
+// An incident as `gslb history` prints it. The node has worded all of it.
+function incidentItem({ text, level, from_unix_s, to_unix_s, ticket_from_unix_s, ...incident }) {
   let during = `${timestamp(from_unix_s)} to ${to_unix_s ? timestamp(to_unix_s) : "now"}`;
   if (ticket_from_unix_s) during += `, a ticket from ${timestamp(ticket_from_unix_s)}`;
-  const items = shownEvents(steps, range).map((step) => eventItem(step, true));
+  const steps = incident.steps.map((step) => eventItem(step, true));
   return h(
-    "details",
+    "article",
     {},
-    h(
-      "summary",
-      {},
-      icon(level),
-      h("b", {}, ` ${during} `),
-      `${text} (${counted(items.length, "step")})`,
-    ),
-    h("ol", {}, items),
+    h("h3", {}, icon(level), ` ${text} `, h("small", {}, during)),
+    incident.summary.length > 0 && h("dl.milestones", {}, incident.summary.map(milestoneItem)),
+    steps.length > 0 &&
+      disclosure(
+        `${from_unix_s} ${level}`,
+        `${counted(steps.length, "step")} in this time range`,
+        h("ol", {}, steps),
+      ),
   );
 }
 
+function incidentSection(incidents) {
+  const pagesFirst = incidents
+    .toReversed()
+    .sort((a, b) => (b.level === "page") - (a.level === "page"));
+  const [visible, moreButton] = collapse("incidents", pagesFirst, INCIDENT_ROWS);
+  return section("events.incidents", "Incidents", null, visible.map(incidentItem), moreButton);
+}
+
+// Says which events are missing from a response of /events.
+function eventNotices({ events, has_more, storage_error, node }, range) {
+  const { isolation_reason } = state.cluster;
+  // The link leads to a range of the same length, which ends at the oldest listed event.
+  const oldest_ms = events.length ? events.at(-1).at * 1000 : range.to - range.span / 2;
+  const older = `#time/${isoTime(oldest_ms - range.span / 2)}/${range.span / 1000}`;
+  return [
+    has_more &&
+      notice(
+        "unknown",
+        "This range has too many events to list them all. ",
+        link(older, "Show the earlier ones"),
+      ),
+    isolation_reason && notice("unknown", `Only ${node} adds events: ${isolation_reason}.`),
+    storage_error && notice("ticket", `${node} can't store its history: ${storage_error}.`),
+  ];
+}
+
 // #time/CENTER/SECONDS. CENTER is "now", or a time in UTC. Alerts link to this URL.
-async function render(center = "now", span_s = "") {
-  const span = 1000 * (Number(span_s) || DEFAULT_SPAN_S);
-  const now_ms = nodeTime();
-  const selected_ms = center === "now" ? null : Date.parse(`${center}Z`) || null;
-  const to = selected_ms ? Math.min(now_ms, selected_ms + span / 2) : now_ms;
+async function render(center = "", span_s = "") {
+  const span = 1000 * Number(span_s || DEFAULT_SPAN_S);
+  const selected_ms = ["", "now"].includes(center) ? null : Date.parse(`${center}Z`);
+  if (Number.isNaN(selected_ms)) {
+    throw new Error(`“${center}” is not a time in UTC, such as ${isoTime(nodeTime())}`);
+  }
+  if (!(span > 0)) throw new Error(`“${span_s}” is not a number of seconds`);
+  timelineView.refresh_ms = clamp(span / REFRESHES_PER_SPAN, REFRESH_MIN_MS, REFRESH_MAX_MS);
+  const to = selected_ms ? Math.min(nodeTime(), selected_ms + span / 2) : nodeTime();
   const range = { from: to - span, to, span };
-  const query = { from: (range.from / 1000).toFixed(0), to: (range.to / 1000).toFixed(0) };
+  const query = { from: (range.from / 1000).toFixed(3), to: (range.to / 1000).toFixed(3) };
   const [series, response] = await Promise.all([
     get("/timeline", query),
-    get("/events", { ...query, limit: 300, grouped: "yes" }),
+    get("/events", { ...query, limit: EVENTS_MAX, grouped: "yes" }),
   ]);
-  const steps = response.incidents.flatMap((incident) => incident.steps);
-  const marks = eventMarks(shownEvents([...response.events, ...steps], range), range);
-  const incidents = response.incidents.map((incident) => incidentItem(incident, range)).reverse();
-  const events = shownEvents(response.events, range).reverse();
+  const { incidents, events } = response;
+  const steps = incidents.flatMap((incident) => incident.steps);
+  const marked = [...events, ...steps].filter((event) => position(range, event.at) >= 0);
+  const marks = eventMarks(
+    marked.sort((one, other) => one.at - other.at),
+    range,
+  );
 
   const hasData = series.times.length > 1;
   const cursorTime = h("b");
@@ -248,11 +296,17 @@ async function render(center = "now", span_s = "") {
       spanLinks(range, selected_ms),
     ),
     timeline,
-    incidents.length > 0 && section("events.incidents", "Incidents", null, incidents),
+    incidents.length > 0 && incidentSection(incidents),
+    eventNotices(response, range),
     eventList(events, incidents.length ? "Other events" : "Events", {
       withSeconds: showsSeconds(range),
     }),
   ];
 }
 
-export const timelineView = { title: "Timeline", render };
+export const timelineView = {
+  title: "Timeline",
+  render,
+  refresh_ms: REFRESH_MIN_MS,
+  isCostly: true,
+};

@@ -1,10 +1,14 @@
 // Replaces the content of an element without disturbing the user. The focus, an open menu, typed
-// text and the scroll position of tables are all preserved.
+// and selected text, and the scroll position of tables are all preserved.
+//
+// A node that leaves the document, even for a moment, closes its menu and loses its selection. So
+// the few nodes that the user holds are *kept*: they and their ancestors stay, and take the place
+// of their counterparts in the new content. Everything around them is new.
 import { h } from "/page/draw.js";
 
-const CONTROLS = "a, button, select, input";
+const CONTROLS = "a, button, select, input, summary, [role=slider]";
 
-const isField = (element) => element.matches("select, input");
+const isField = (node) => node.matches?.("select, input");
 
 // What identifies a control across renders.
 function controlKey(element) {
@@ -25,31 +29,114 @@ function focusCounterpart(root, newRoot, focused) {
   return matchingControls(newRoot, focused)[index];
 }
 
-// The elements from a child of `root` down to `element`.
-const pathTo = (root, element) =>
-  element === root ? [] : [...pathTo(root, element.parentElement), element];
+// The nodes from a child of `root` down to `node`.
+const pathTo = (root, node) => (node === root ? [] : [...pathTo(root, node.parentNode), node]);
 
-const tagPath = (root, element) =>
-  pathTo(root, element)
-    .map((ancestor) => ancestor.tagName)
+const tagPath = (root, node) =>
+  pathTo(root, node)
+    .map((ancestor) => ancestor.nodeName)
     .join();
 
-// Replaces everything except `field` and its ancestors, which take the place of `newField` and its
-// ancestors. A field that leaves the document, even for a moment, closes its menu.
-function replaceAround(root, field, newRoot, newField) {
-  const path = pathTo(root, field);
-  const newPath = pathTo(newRoot, newField);
-  path.forEach((kept, depth) => {
-    const parent = path[depth - 1] ?? root;
-    const newSiblings = [...(newPath[depth - 1] ?? newRoot).childNodes];
-    const index = newSiblings.indexOf(newPath[depth]);
-    for (const node of [...parent.childNodes]) {
-      if (node !== kept) node.remove();
-    }
-    kept.before(...newSiblings.slice(0, index));
-    kept.after(...newSiblings.slice(index + 1));
-    kept.className = newPath[depth].className;
+function textNodes(root) {
+  const walker = document.createTreeWalker(root, NodeFilter.SHOW_TEXT);
+  const nodes = [];
+  while (walker.nextNode()) nodes.push(walker.currentNode);
+  return nodes;
+}
+
+// The selected part of each text node in `root`, as {node, start, text}.
+function selectedParts(root) {
+  if (getSelection().isCollapsed) return [];
+  const range = getSelection().getRangeAt(0);
+  return textNodes(root)
+    .filter((node) => range.intersectsNode(node))
+    .map((node) => {
+      const start = node === range.startContainer ? range.startOffset : 0;
+      const end = node === range.endContainer ? range.endOffset : node.length;
+      return { node, start, text: node.data.slice(start, end) };
+    })
+    .filter(({ text }) => text);
+}
+
+// The text node in `newRoot` that still has a selected part, preferably with the same words around it.
+function textCounterpart(root, newRoot, { node, text }) {
+  const path = tagPath(root, node);
+  const find = (matches) => {
+    const candidates = (parent) =>
+      textNodes(parent).filter((one) => matches(one.data) && tagPath(parent, one) === path);
+    const [before, after] = [candidates(root), candidates(newRoot)];
+    return after[before.indexOf(node)] ?? after.at(-1);
+  };
+  return find((data) => data === node.data) ?? find((data) => data.includes(text));
+}
+
+// Where a selected part is, now that its node may have other words around it.
+const offsetOf = ({ node, start, text }) =>
+  node.data.startsWith(text, start) ? start : node.data.indexOf(text);
+
+// A selection that is intact isn't touched, because a phone would close its menu.
+function reselect(first, last) {
+  const [start, end] = [offsetOf(first), offsetOf(last) + last.text.length];
+  const range = getSelection().getRangeAt(0);
+  if (range.startContainer !== first.node || range.startOffset !== start) {
+    range.setStart(first.node, start);
+  }
+  if (range.endContainer !== last.node || range.endOffset !== end) range.setEnd(last.node, end);
+}
+
+// Adds a node and its ancestors to `kept`, which maps new nodes to the old ones that stay. Returns
+// false if that is impossible, as when two nodes no longer have the same parent.
+function keep(kept, root, node, newRoot, newNode) {
+  if (!newNode || tagPath(root, node) !== tagPath(newRoot, newNode)) return false;
+  const path = pathTo(root, node);
+  const pairs = pathTo(newRoot, newNode).map((fresh, depth) => [fresh, path[depth]]);
+  const fits = ([fresh, old]) =>
+    kept.has(fresh) ? kept.get(fresh) === old : ![...kept.values()].includes(old);
+  if (!pairs.every(fits)) return false;
+  for (const [fresh, old] of pairs) kept.set(fresh, old);
+  return true;
+}
+
+function copyAttributes(old, fresh) {
+  for (const name of old.getAttributeNames()) {
+    if (!fresh.hasAttribute(name)) old.removeAttribute(name);
+  }
+  for (const { name, value } of fresh.attributes) {
+    // The content security policy forbids the attribute, but not the property.
+    if (name === "style") old.style.cssText = value;
+    else if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+  }
+}
+
+function copyHandlers(old, fresh) {
+  for (const key in fresh) {
+    if (key.startsWith("on")) old[key] = fresh[key];
+  }
+}
+
+function takeChildren(old, fresh, kept) {
+  const children = [...fresh.childNodes].map((child) => kept.get(child) ?? child);
+  for (const child of [...old.childNodes]) {
+    if (!children.includes(child)) child.remove();
+  }
+  children.forEach((child, index) => {
+    if (old.childNodes[index] !== child) old.insertBefore(child, old.childNodes[index] ?? null);
   });
+}
+
+// Makes a kept node look like its counterpart.
+function renew(old, fresh, kept) {
+  if (old.nodeType === Node.TEXT_NODE) {
+    if (old.data !== fresh.data) old.data = fresh.data;
+  } else if (!isField(old)) {
+    copyAttributes(old, fresh);
+    copyHandlers(old, fresh);
+    takeChildren(old, fresh, kept);
+  } else if (old.options && old.textContent !== fresh.textContent) {
+    const { value } = fresh;
+    takeChildren(old, fresh, kept);
+    old.value = value;
+  }
 }
 
 // Keeps text that was typed but not submitted, unless the view now has another value for the field.
@@ -65,25 +152,27 @@ function keepTypedText(root, newRoot) {
 
 /**
  * Replaces the children of `root` with `content`. With `keepFields`, fields keep what was typed or
- * selected. Turn it off after a navigation, where the URL determines their values.
+ * chosen, and text stays selected for as long as it exists. Turn it off after a navigation, where
+ * the URL determines the values.
  */
 export function update(root, content, { keepFields = true } = {}) {
   const newRoot = h("div", {}, content);
   const focused = document.activeElement;
   const counterpart = focusCounterpart(root, newRoot, focused);
-  if (keepFields) keepTypedText(root, newRoot);
   const scrollPositions = [...root.querySelectorAll(".table")].map((table) => table.scrollLeft);
-  const keepsFocusedField =
-    counterpart &&
-    keepFields &&
-    isField(focused) &&
-    tagPath(root, focused) === tagPath(newRoot, counterpart);
-  if (keepsFocusedField) {
-    replaceAround(root, focused, newRoot, counterpart);
-  } else {
-    root.replaceChildren(...newRoot.childNodes);
-    counterpart?.focus({ preventScroll: true });
-  }
+  const kept = new Map();
+  const selected = keepFields ? selectedParts(root) : [];
+  const keepPart = (part) =>
+    keep(kept, root, part.node, newRoot, textCounterpart(root, newRoot, part));
+  if (keepFields) keepTypedText(root, newRoot);
+  if (keepFields && isField(focused)) keep(kept, root, focused, newRoot, counterpart);
+  const [first, last] = [selected.find(keepPart), selected.findLast(keepPart)];
+
+  takeChildren(root, newRoot, kept);
+  for (const [fresh, old] of kept) renew(old, fresh, kept);
+
+  (kept.get(counterpart) ?? counterpart)?.focus({ preventScroll: true });
+  if (first) reselect(first, last);
   root.querySelectorAll(".table").forEach((table, index) => {
     if (scrollPositions[index]) table.scrollLeft = scrollPositions[index];
   });

@@ -237,15 +237,16 @@ class ServerTables(Component):
 
         searched, matches = await self._in_thread(run_search)
         total = sum(_total(tables) for tables in regions.values())
+        # Those with an external load balancer never have a table, so they come last.
+        unknown = [name for name, tables in regions.items() if not tables]
+        unknown.sort(key=lambda name: name not in self._plans.config.balancers)
         return ClusterServers(
             total=total,
             # A node sends a limited number of rows: see `table_of`.
             not_searched=max(0, total - searched),
             matching=len(matches),
             servers=matches[: query.limit],
-            unknown_regions={
-                name: self._unknown_reason(name) for name, tables in regions.items() if not tables
-            },
+            unknown_regions={name: self._unknown_reason(name) for name in unknown},
         )
 
     async def _region(self, name: str) -> RegionDetails:
