@@ -22,7 +22,7 @@ from gslb.steering.geo import countries
 REASONS_MAX = 4  # shares that get a reason, each of which takes an explanation
 
 
-def _country_of(text: str) -> str | None:
+def country_of_client(text: str) -> str | None:
     """Return the code of the country that a text names, or None if it is meant as an address.
 
     Raises:
@@ -53,7 +53,7 @@ def look_up(
     Raises:
         ExplainError: If the service or the client is unknown, or no network of the country.
     """
-    code = _country_of(client_text)
+    code = country_of_client(client_text)
     if code is None:
         return explain(inputs, name, client_text, now)
     service, _ = find_service(name, inputs)

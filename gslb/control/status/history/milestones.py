@@ -6,6 +6,7 @@ their texts, because the one uses the local time zone, and the other UTC.
 
 from __future__ import annotations
 
+from bisect import bisect
 from collections.abc import Iterator, Sequence
 
 from gslb.common.text import percent, some_names
@@ -81,7 +82,11 @@ def _impact(
 ) -> Iterator[Milestone]:
     from_s, to_s = incident.from_unix_s, incident.to_unix_s or now_s
     # A sample has the requests of the seconds before it.
-    during = [one for one in moments if from_s - REPORTED_S <= one.at_s <= to_s + REPORTED_S]
+    first, last = (
+        bisect(moments, at_s, key=lambda moment: moment.at_s)
+        for at_s in (from_s - REPORTED_S, to_s + REPORTED_S)
+    )
+    during = moments[first:last]
     traffic = period_traffic(during, region)
     rates = (one.regions.get(region) if region else one.requests_per_s for one in during)
     if not traffic.counted or not (traffic.failures or any(rates)):
