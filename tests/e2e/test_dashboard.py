@@ -90,6 +90,7 @@ async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_
             ).returncode == 0
             await page.shows("Your token: ")
             assert await browser.look("document.title") == "? signed out – gslb"
+            assert "Your token: " in await page.show("overview"), "no view has the last state"
 
 
 async def test_the_views_follow_the_steering_without_any_timer(sandbox, browser):

@@ -135,7 +135,13 @@ async def test_the_title_and_the_view_say_that_the_node_is_frozen(cluster, page)
 
 
 async def test_a_view_says_what_it_could_not_renew(cluster, page):
-    await page.show("nodes")
+    await page.show("overrides")
+    banner = await page.browser.look(
+        "skip(8); history.replaceState(null, '', '#nodes'); dispatchEvent(new Event('hashchange'));"
+        "document.querySelector('#alarm').textContent"
+    )
+    assert "waiting for an update" not in banner, "a view that is being opened isn't late"
+    await page.shows("Edges")
     await page.browser.look(
         "new Promise(asked => { intercept['/v1/nodes'] = (address, real) => new Promise(answer => {"
         "window.release = () => answer(real(address)); asked(); }); })"

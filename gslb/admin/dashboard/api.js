@@ -34,7 +34,7 @@ async function request(method, path, query, body) {
   if (body) headers["Content-Type"] = "application/json";
   const url = API_PREFIX + (query ? `${path}?${new URLSearchParams(query)}` : path);
   // A view waits for its data, so a read must end. A change may take as long as it needs.
-  const signal = method === "GET" ? AbortSignal.timeout(READ_TIMEOUT_MS) : null;
+  const signal = method === "GET" || query?.dry_run ? AbortSignal.timeout(READ_TIMEOUT_MS) : null;
   const noResponse = (cause) => {
     throw new NoResponse("the node did not respond", { cause });
   };

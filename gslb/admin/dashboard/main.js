@@ -35,6 +35,7 @@ const VIEWS = {
   overrides: overridesView,
   time: timelineView,
 };
+const REVOKED = "Your token is no longer valid";
 const TOKEN_FRAGMENT = /^#token=(\S+)/;
 // A view whose refresh is this much overdue says how old it is.
 const LATE_MS = 5000;
@@ -125,7 +126,9 @@ function titleStatus(cluster) {
 }
 
 const isLate = ({ refresh_ms }) =>
-  main.className.startsWith("view-") && performance.now() - renderedAt > refresh_ms + LATE_MS;
+  main.className !== "signin" &&
+  !main.ariaBusy &&
+  performance.now() - renderedAt > refresh_ms + LATE_MS;
 
 // Says why the view is out of date, and since when, if it is.
 function ageWarning(view) {
@@ -144,7 +147,7 @@ function ageWarning(view) {
 
 // The banner above the view, if any. A current overview has the same information in its heading.
 function alarm(view) {
-  const isInHeading = main.className === "view-overview" && !isLate(view);
+  const isInHeading = main.querySelector("section.summary") && !isLate(view);
   if (state.unreachableSince || !worstNews(state.cluster) || isInHeading) return null;
   const { text, cause, since_unix_s } = state.cluster.impact;
   const since = since_unix_s ? `, since ${clock(since_unix_s * 1000)}` : "";
@@ -207,12 +210,13 @@ let isOutdated = false;
 // Renders the current view in one step, once it has all its data, so that nothing flickers.
 // `reason` is "navigation", "selection" (by the user, within the view) or "refresh".
 async function render(reason) {
+  if (state.isRevoked) return showSignIn(REVOKED);
   const { name, segments } = currentRoute();
   const thisRender = ++latestRender;
   isOutdated = false;
-  updateHeader();
   // The previous view stays, faded, until this one is ready.
   if (reason === "navigation") main.ariaBusy = "true";
+  updateHeader();
   let content = null;
   try {
     content = await viewOf(name).render(...segments);
@@ -243,7 +247,7 @@ async function render(reason) {
 function refresh(change) {
   updateHeader();
   if (main.className === "signin") return;
-  if (change === "revoked") return showSignIn("Your token is no longer valid");
+  if (change === "revoked") return showSignIn(REVOKED);
   const view = viewOf(currentRoute().name);
   if (change === "cluster") view.onClusterUpdate?.();
   if ((change === "steering" || change === "loaded") && !view.isCostly) isOutdated = true;
