@@ -9,7 +9,6 @@ from gslb.control.status.client_map import client_groups, group_by_location
 from gslb.control.status.country_lookup import look_up
 from gslb.control.status.explain import ExplainError, ExplainInput
 from gslb.model import Location, Plan, Region, RegionStatus, Service, State, Status, World
-from gslb.steering.geo import centroids, countries
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import client_unit
 from gslb.steering.policies.nearest import Nearest
@@ -29,25 +28,6 @@ def inputs_of(*chain):
     plan = Plan("c", 1, REGIONS, {service.name: service}, {}, {})
     status = Status(1, dict.fromkeys(REGIONS, RegionStatus(State.UP)))
     return ExplainInput(World(plan, status), Locator(None, plan.services, PLACES))
-
-
-@pytest.mark.parametrize(
-    ("code", "texts"),
-    [
-        ("JP", ["JP", "jp", "Japan", " JAPAN "]),
-        ("GB", ["UK", "U.K.", "GB", "United Kingdom"]),
-        ("TR", ["Türkiye", "turkiye", "Turkey"]),
-        ("KN", ["St. Kitts & Nevis", "Saint Kitts and Nevis"]),
-        (None, ["", "XX", "Europe"]),
-    ],
-)
-def test_a_country_is_found_as_people_write_it(code, texts):
-    assert {countries.find(text) for text in texts} == {code}
-
-
-def test_no_name_stands_for_two_countries():
-    for code in centroids.table():
-        assert {countries.find(name) for name in (code, *centroids.names(code))} == {code}
 
 
 def test_each_share_has_a_network_and_its_reason(capsys):

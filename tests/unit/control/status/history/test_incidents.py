@@ -6,22 +6,15 @@ from dataclasses import replace
 import pytest
 
 from gslb.control.status.history.incidents import PROBLEMS_MAX, Incidents
-from gslb.control.status.history.models import PastProblem
-from gslb.control.status.history.timeline import FailureRate, Moment
 from gslb.model.units import iso_time
 from tests.support.control.cluster_facts import event
-
-
-def problem(rule, level, from_s, to_s=None, region="eu"):
-    return PastProblem(
-        rule=rule,
-        component=region,
-        region=region,
-        text=rule,
-        level=level,
-        from_unix_s=from_s,
-        to_unix_s=to_s,
-    )
+from tests.unit.control.status.history.spillover_events import (
+    PERIODS,
+    SPILLOVER,
+    move,
+    problem,
+    traffic,
+)
 
 
 def find_incidents(problems, events, from_s, to_s, moments=()):
@@ -92,11 +85,6 @@ def change(at_s, state):
     return event(at_s, subject="eu", state=state, text=state)
 
 
-def move(at_s, source, destination):
-    text = f"to {destination}"
-    return event(at_s, "clients", subject=source, state="left", text=text, related=(destination,))
-
-
 def steps(*events):
     [incident], _ = find_incidents([problem("region_down", "page", 100, 200)], events, 0, 999)
     return [(step.at, step.text) for step in incident.steps]
@@ -141,51 +129,6 @@ def test_the_title_has_details_only_if_they_are_current_and_in_no_step(to_s, eve
     assert incident.text == title
 
 
-def weight(at_s, service, state):
-    details = {"pool": "web", "service": service, "reason": "its requests fail"}
-    return event(
-        at_s, "weight", node="eu/a", subject="eu", state=state, text=state, details=details
-    )
-
-
-def degraded(at_s, state, level):
-    details = {"rule": "region_degraded", "alert_level": level, "started_at": iso_time(100)}
-    return event(at_s, "problem", subject="eu", state=state, text="eu fails", details=details)
-
-
-# Two services spill over and leave by DNS. They return in turns, and while the problem lasts.
-SPILLOVER = [
-    weight(99, "www", "trial"),
-    degraded(100, "began", "page"),
-    event(101, "spillover", node="eu/a", subject="eu", state="active", text="spillover begins"),
-    weight(102, "api", "trial"),
-    weight(160, "www", "0.25"),
-    weight(161, "api", "0.25"),
-    move(163, "eu", "us"),
-    weight(200, "www", "0.75"),
-    move(203, "us", "eu"),
-    weight(210, "api", "0.50"),
-    degraded(220, "began", "ticket"),
-    move(223, "us", "eu"),
-    weight(280, "api", "kept"),
-    move(360, "us", "eu"),
-    move(420, "us", "eu"),
-]
-PERIODS = (
-    problem("region_degraded", "page", 100, 220),
-    problem("region_degraded", "ticket", 100, 300),
-)
-
-
-def traffic(from_s, to_s, failing="eu"):
-    """Ten requests a second, of which half fail for the first 20 s of the incident."""
-    failure = FailureRate("www", failing, 10, 0.5, failing)
-    return [
-        Moment(at_s, 10, 0.0, 0.1, {"eu": 10}, failures=(failure,) if 100 < at_s <= 120 else ())
-        for at_s in range(from_s, to_s, 5)
-    ]
-
-
 def test_a_spillover_and_its_return_are_each_told_once():
     [incident], others = find_incidents(PERIODS, SPILLOVER, 0, 999)
     assert others == []
@@ -213,20 +156,6 @@ def test_the_summary_tells_the_whole_incident_in_any_range(from_s):
         ("end", 220, "the page became a ticket"),
         ("end", 300, "it ended after 3 min"),
     ]
-
-
-@pytest.mark.parametrize(
-    ("moments", "text"),
-    [
-        ([], "unknown: no requests were counted in eu"),
-        ([Moment(150, 0, None, None, {"eu": 0})], "unknown: no requests were counted in eu"),
-        (traffic(0, 999, failing="us"), "errors were measured only in us"),
-        (traffic(250, 999), "this covers only 60 s of the incident"),
-    ],
-)
-def test_the_impact_claims_only_what_was_counted(moments, text):
-    [incident], _ = find_incidents(PERIODS, SPILLOVER, 0, 999, moments)
-    assert [line.text for line in incident.summary if line.phase == "impact"][-1].startswith(text)
 
 
 def test_clients_of_another_region_do_not_return_to_one_that_fails():
