@@ -77,6 +77,7 @@ class Multiplexer(asyncio.Protocol, ABC):
         self._input = b""
         self._output = b""
         self._has_input = False
+        self._has_flushed = False  # so the codec may have events; see `flush`
         self._is_scheduled = False
         self._write_paused = False
 
@@ -143,6 +144,14 @@ class Multiplexer(asyncio.Protocol, ABC):
             if not self._due:
                 self.loop.call_soon(Multiplexer._flush, self._due)
             self._due.append(self)
+
+    def flush(self) -> None:
+        """Write what the peer takes now. The streams get the resulting events at the end of the turn."""
+        if not (self._write_paused or self.is_closed or self.transport.is_closing()):
+            self._has_flushed = True
+            self._submit()
+            self._output += self.codec.take()
+            self._write()
 
     @staticmethod
     def _flush(scheduled: list[Multiplexer]) -> None:
@@ -233,11 +242,12 @@ class Multiplexer(asyncio.Protocol, ABC):
         codec = self.codec
         if self.responses:
             self._submit()
-        elif codec.is_idle and not self.watched:
+        elif codec.is_idle and not (self.watched or self._has_flushed):
             return
         if self._write_paused or self.is_closed or self.transport.is_closing():
             return
 
+        self._has_flushed = False
         self._output = codec.take()
         self._take(codec.events())
         if self.watched:

@@ -41,6 +41,7 @@ class StreamCarrier(Protocol):
     ready: dict[StreamTransport, None]
     watched: set[StreamTransport]
 
+    def flush(self) -> None: ...
     def flush_soon(self) -> None: ...
     def remove(self, transport: StreamTransport) -> None: ...
 
@@ -269,6 +270,12 @@ class StreamTransport(asyncio.Transport, ABC):
         if done:
             self._end_writing()
         elif not self._write_paused and self.get_write_buffer_size() > QUEUED_BYTES_MAX:
+            self._flush_or_pause()
+
+    def _flush_or_pause(self) -> None:
+        """Pause the protocol only if the peer is slow, because it may then use a temporary file."""
+        self.connection.flush()
+        if self.get_write_buffer_size() > QUEUED_BYTES_MAX:
             self._write_paused = True
             self.connection.watched.add(self)
             self._protocol.pause_writing()

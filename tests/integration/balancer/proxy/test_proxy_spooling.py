@@ -13,6 +13,7 @@ from dataclasses import replace
 from hashlib import sha256
 
 import pytest
+from h2.settings import SettingCodes
 
 from gslb.balancer.proxy import resources
 from gslb.balancer.proxy.bodies import spool
@@ -207,6 +208,17 @@ async def test_an_http2_stream_without_a_window_occupies_no_server(http2, backen
             reply = await client.reply(stream)
             assert (reply.ended, reply.body == body) == (True, True)
     await all_is_returned(running)
+
+
+async def test_an_http2_stream_with_a_window_is_not_buffered(http2, backend):
+    part = BODY[:100_000]  # more than a stream may queue
+    running = await http2(await backend(reply=STATUS + b"Content-Length: 100001\r\n\r\n" + part))
+    async with Http2Client(running.port) as client:
+        client.h2.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: MIB})
+        client.h2.increment_flow_control_window(MIB)
+        reply = client.replies[client.request()]
+        await until(lambda: reply.body == part)
+        assert [each.writer.backlog for each in running.proxy.connections] == [None]
 
 
 async def test_a_client_gets_each_byte_without_waiting_for_the_next(start, backend, connect):
