@@ -183,18 +183,23 @@ class Multiplexer(asyncio.Protocol, ABC):
         codec = self.codec
         ends_at = monotonic() + STEP_S
         transports_max = len(self.transports) + TURN_NEW_TRANSPORTS_MAX
+        undecoded = self._input
+        self._input = b""
+        offset = 0
         while not self.is_closed:
             data = b""
             if not codec.has_more:
-                data = self._input[:PART_BYTES_MAX]
-                self._input = self._input[PART_BYTES_MAX:]
+                data = undecoded[offset : offset + PART_BYTES_MAX]
+                offset += PART_BYTES_MAX
             self._take(codec.receive(data, PART_HEADS_MAX))
-            if not (self._input or codec.has_more):
+            if offset >= len(undecoded) and not codec.has_more:
                 break
             if len(self.transports) >= transports_max:
+                self._input = undecoded[offset:]
                 self._wait_for_connects()
                 return
             if monotonic() > ends_at and not (self.reads_to_end and self.transport.is_closing()):
+                self._input = undecoded[offset:]
                 self._reader.pause(UNDECODED)
                 return
         self._has_input = False
