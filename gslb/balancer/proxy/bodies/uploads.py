@@ -300,8 +300,10 @@ class SpooledUpload:
 
 def remove_chunking(request: UpstreamRequest) -> None:
     """Give a request whose chunked body came with its head a Content-Length, if it can have one."""
+    if grpc.is_call(request.message):
+        return
     head, chunks = split_message(request.message)
     decoder = ChunkDecoder()
     body = b"".join(decoder.feed(chunks))
-    if not decoder.needs_chunks and not grpc.is_call(head):
+    if not decoder.needs_chunks:
         request.edited(with_content_length(head, len(body)) + body)
