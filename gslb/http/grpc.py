@@ -56,9 +56,9 @@ _GRPC_STATUSES = {
 
 # The trailers of a response that can't be completed. Its stream doesn't know why it is ended.
 BROKEN_OFF = (
-    b"grpc-status: %b\r\n"
-    b"grpc-message: gslb: the call was ended to move its client, or by a failure or a limit\r\n"
-) % _UNAVAILABLE
+    (b"grpc-status", _UNAVAILABLE),
+    (b"grpc-message", b"gslb: the call was ended to move its client, or by a failure or a limit"),
+)
 HEALTH_CHECK_PATH = b"/grpc.health.v1.Health/Check"
 
 
@@ -74,7 +74,10 @@ def is_call(request: bytes) -> bool:
 
 def status_of(fields: Iterable[tuple[bytes, bytes]]) -> bytes | None:
     """Return the gRPC status in these fields, if they have one."""
-    return next((value for name, value in fields if name == b"grpc-status"), None)
+    for name, value in fields:
+        if name == b"grpc-status":
+            return value
+    return None
 
 
 def http_status(status: bytes | None) -> int:
@@ -84,7 +87,8 @@ def http_status(status: bytes | None) -> int:
 
 def error_fields(status: int, fields: Iterable[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
     """Translate one of gslb's own errors into a gRPC response; [] if the head is a server's."""
-    kept = [field for field in fields if not field[0].startswith((b":", b"content-", b"grpc-"))]
+    lowered = ((name.lower(), value) for name, value in fields)
+    kept = [field for field in lowered if not field[0].startswith((b":", b"content-", b"grpc-"))]
     reason = dict(kept).get(b"x-gslb-error")
     if reason is None:
         return []

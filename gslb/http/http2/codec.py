@@ -7,6 +7,8 @@ nghttp2 validates what the peer sends by RFC 9113, and closes the connection of 
 it with resets, settings, pings or continuations.
 """
 
+# ruff: noqa: SIM105 - `suppress` costs as much as a call of the codec
+
 from __future__ import annotations
 
 from collections.abc import Sequence
@@ -234,26 +236,34 @@ class Http2Codec:
             pass
 
     def send_head(self, stream: int, fields: Fields, *, end: bool) -> None:
-        with suppress(NGH2Error):
+        try:
             self._connection.send_response(stream, fields, end_stream=end)
+        except NGH2Error:
+            pass
 
     def send_interim(self, stream: int, fields: Fields) -> None:
         with suppress(NGH2Error):
             self._connection.send_informational_response(stream, fields)
 
     def send_data(self, stream: int, data: bytes, *, end: bool) -> None:
-        with suppress(NGH2Error):
+        try:
             self._connection.send_data(stream, data, end_stream=end)
+        except NGH2Error:
+            pass
 
     def send_trailers(self, stream: int, fields: Fields) -> None:
         """End a stream, after its data."""
-        with suppress(NGH2Error):
+        try:
             self._connection.send_trailers(stream, fields)
+        except NGH2Error:
+            pass
 
     def acknowledge(self, size: int, stream: int) -> None:
         """Let the peer send `size` more bytes."""
-        with suppress(NGH2Error):
+        try:
             self._connection.acknowledge_received_data(size, stream)
+        except NGH2Error:
+            pass
 
     def grow_window(self, stream: int, size_bytes: int) -> None:
         """Give a stream a larger receive window."""

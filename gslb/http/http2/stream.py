@@ -10,13 +10,14 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
+from itertools import accumulate, takewhile
 from typing import Any, Protocol
 
 from gslb.common.tasks import Contained
 from gslb.http.chunked import ChunkDecoder
 from gslb.http.http2.codec import Http2Codec
 from gslb.http.http2.frames import CANCEL, PROTOCOL_ERROR
-from gslb.http.http2.messages import Fields, read_fields, write_head, write_lines
+from gslb.http.http2.messages import Fields, read_fields, write_head
 from gslb.http.http2.window import StreamWindow, Windows
 from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import UNTIL_CLOSE
@@ -27,6 +28,8 @@ QUEUED_BYTES_MAX = 65_536
 # At most this much is delivered at once, like one read from a socket. The protocol can pause before
 # it gets the rest.
 DELIVERED_BYTES_MAX = 262_144
+# Smaller parts of a body are joined as they arrive, because each costs 40 bytes of memory.
+SMALL_PART_BYTES = 1_024
 
 
 class StreamCarrier(Protocol):
@@ -88,7 +91,7 @@ class StreamTransport(asyncio.Transport, ABC):
         # These describe the incoming message. The first three hold data that the protocol doesn't
         # have yet.
         self._head = b""
-        self._payload = bytearray()
+        self._payload: list[bytes] = []
         self._last_chunk = b""
         # This is the rest of the body: a number of bytes, CHUNKED, or UNTIL_CLOSE without framing.
         self._expected = 0
@@ -128,15 +131,18 @@ class StreamTransport(asyncio.Transport, ABC):
                 return
             self._expected -= len(data)
 
-        if not self._closing:
-            self._payload += data
+        if data and not self._closing:
+            if self._payload and len(self._payload[-1]) < SMALL_PART_BYTES:
+                self._payload[-1] += data
+            else:
+                self._payload.append(data)
         self._is_ended = end
         self.connection.ready[self] = None
 
     def receive_trailers(self, fields: Fields) -> None:
         """Take the end of the message. HTTP/1.1 has trailers only after chunks."""
         if self._expected == CHUNKED:
-            self._last_chunk = write_head(b"0", write_lines(fields))
+            self._last_chunk = write_head(b"0", fields)
         self.receive(b"", end=True)
 
     def deliver(self) -> None:
@@ -145,40 +151,42 @@ class StreamTransport(asyncio.Transport, ABC):
             return
 
         # Leave any excess for a later turn, and open the window only for what is delivered now.
-        later_bytes = 0
-        if len(self._payload) > DELIVERED_BYTES_MAX and not self._closing:
-            later_bytes = len(self._payload) - DELIVERED_BYTES_MAX
-        if self._unacknowledged > later_bytes:
-            self._open_window(self._unacknowledged - later_bytes)
+        parts = self._payload
+        size = self._unacknowledged
+        has_excess = size > DELIVERED_BYTES_MAX and not self._closing
+        if has_excess:
+            sizes = list(takewhile(DELIVERED_BYTES_MAX.__ge__, accumulate(map(len, parts))))
+            parts = parts[: len(sizes)]
+            size = sizes[-1]
+        if size:
+            self._open_window(size)
 
         # Hold back the last bytes of a message with a length until its stream has ended. The
         # message would look complete, although the stream may still be reset.
-        if self._closing or self._is_read or not (self._expected or self._is_ended or later_bytes):
+        if self._closing or self._is_read or not (self._expected or self._is_ended or has_excess):
             return
 
         # Assemble the head and the payload, in a chunk if the message is chunked.
-        data = self._head
+        is_chunked = self._expected == CHUNKED
+        if is_chunked and parts:
+            pieces = [self._head, b"%x\r\n" % sum(map(len, parts)), *parts, b"\r\n"]
+        else:
+            pieces = [self._head, *parts]
         self._head = b""
-        if self._payload:
-            part = self._payload[:DELIVERED_BYTES_MAX] if later_bytes else self._payload
-            if self._expected == CHUNKED:
-                data = b"".join((data, b"%x\r\n" % len(part), part, b"\r\n"))
-            else:
-                data = b"".join((data, part))
-            del self._payload[:DELIVERED_BYTES_MAX]
+        del self._payload[: len(parts)]
 
-        if later_bytes:
+        if has_excess:
             self.connection.ready[self] = None
         elif self._is_ended:
-            if self._expected == CHUNKED:
-                data = data + (self._last_chunk or b"0\r\n\r\n")
+            if is_chunked:
+                pieces.append(self._last_chunk or b"0\r\n\r\n")
                 self._last_chunk = b""
             # Few requests have a window. Testing for it here saves the others a call.
             if self._window is not None:
                 self._release_window()
             self._end_reading()
 
-        if data:
+        if data := b"".join(pieces):
             self._pass_on(data)
 
     def _pass_on(self, data: bytes) -> None:
@@ -191,7 +199,8 @@ class StreamTransport(asyncio.Transport, ABC):
     def _open_window(self, delivered_bytes: int) -> None:
         """Let the peer send as much again, or more if the window limits its speed."""
         connection = self.connection
-        self._acknowledge(delivered_bytes)
+        connection.codec.acknowledge(delivered_bytes, self.stream)
+        self._unacknowledged -= delivered_bytes
         if self._is_ended or self._closing:
             return
 
@@ -201,10 +210,6 @@ class StreamTransport(asyncio.Transport, ABC):
         if connection.windows.delivered(self._window, delivered_bytes, now):
             connection.codec.grow_window(self.stream, self._window.size_bytes)
 
-    def _acknowledge(self, size_bytes: int) -> None:
-        self.connection.codec.acknowledge(size_bytes, self.stream)
-        self._unacknowledged -= size_bytes
-
     def _release_window(self) -> None:
         if self._window is not None:
             self.connection.windows.release(self._window)
@@ -212,7 +217,7 @@ class StreamTransport(asyncio.Transport, ABC):
 
     def get_read_buffer_size(self) -> int:
         """Return the bytes that were received, and that the protocol doesn't have yet."""
-        return len(self._head) + len(self._payload) + len(self._last_chunk)
+        return len(self._head) + sum(map(len, self._payload)) + len(self._last_chunk)
 
     def pause_reading(self) -> None:
         self._paused = True
@@ -253,12 +258,12 @@ class StreamTransport(asyncio.Transport, ABC):
         """Remove the HTTP/1.1 framing from a part of the body, and send it."""
         body = self._body
         done = False
-        trailers = b""
+        trailers: Fields = ()
 
         if body is not None:
             data = b"".join(body.feed(data))
             if done := body.rest.endswith(b"\r\n\r\n"):
-                trailers = body.rest[3:-2]
+                trailers = read_fields(body.rest)
         elif self._left != UNTIL_CLOSE:
             self._left -= len(data)
             done = not self._left
@@ -280,11 +285,11 @@ class StreamTransport(asyncio.Transport, ABC):
             self.connection.watched.add(self)
             self._protocol.pause_writing()
 
-    def _send_body(self, data: bytes, trailers: bytes, *, end: bool) -> None:
+    def _send_body(self, data: bytes, trailers: Fields, *, end: bool) -> None:
         codec = self.connection.codec
         codec.send_data(self.stream, data, end=end and not trailers)
         if trailers:
-            codec.send_trailers(self.stream, read_fields(b"\n" + trailers, len(trailers) + 1))
+            codec.send_trailers(self.stream, trailers)
 
     def _end_writing(self) -> None:
         self._left = 0
@@ -310,7 +315,8 @@ class StreamTransport(asyncio.Transport, ABC):
 
         # Data that nobody will read must not narrow the connection's window forever.
         if self._unacknowledged:
-            self._acknowledge(self._unacknowledged)
+            connection.codec.acknowledge(self._unacknowledged, self.stream)
+            self._unacknowledged = 0
             connection.flush_soon()
         self._release_window()
 
@@ -340,7 +346,7 @@ class StreamTransport(asyncio.Transport, ABC):
 
         self._leave_stream(error)
         self._head = b""
-        self._payload = bytearray()
+        self._payload = []
         self._last_chunk = b""
         self.connection.remove(self)
 

@@ -9,7 +9,7 @@ from typing import Protocol
 from gslb.errors import HttpError
 from gslb.http import grpc, region_hop
 from gslb.http.http2.frames import HTTP_1_1_REQUIRED, NO_ERROR, PROTOCOL_ERROR
-from gslb.http.http2.messages import Fields, plain_response_fields, read_response
+from gslb.http.http2.messages import CHUNKED_FIELD, Fields, body_length, response_fields
 from gslb.http.http2.request_layout import write_request
 from gslb.http.http2.stream import StreamCarrier, StreamTransport
 from gslb.http.listeners.http_server import HttpConnection
@@ -118,7 +118,7 @@ class RequestStream(StreamTransport):
             self._expected = parse_length(fields[b"content-length"]) or 0
             return headers
         self._expected = CHUNKED
-        return [*headers, (b"transfer-encoding", b"chunked")]
+        return [*headers, CHUNKED_FIELD]
 
     def deliver(self) -> None:
         if not self.stream:
@@ -177,7 +177,7 @@ class RequestStream(StreamTransport):
         """Write a whole plain response, whose framing the caller has already checked."""
         # An early response has to end the request, and the errors of gRPC calls are translated.
         if self.stream and self._is_read and body and not (self._is_sent or self.is_grpc):
-            self.connection.responses.append((self.stream, plain_response_fields(head), body))
+            self.connection.responses.append((self.stream, response_fields(head), body))
             self.connection.flush_soon()
             self._is_sent = True
         else:
@@ -189,44 +189,39 @@ class RequestStream(StreamTransport):
         if not stream or self._is_sent:
             return b""
 
-        # Send any interim responses that precede the final one.
-        head = read_response(data)
-        while head.status < 200 and head.status != 101:
-            connection.codec.send_interim(stream, head.fields)
-            data = data[head.end :]
-            if not data:
-                return b""
-            head = read_response(data)
+        end = data.index(b"\r\n\r\n") + 4
+        head = data[:end]
+        status = int(head[9:12])
+        fields = response_fields(head)
+        if status < 200 and status != 101:
+            connection.codec.send_interim(stream, fields)
+            return self._write_head(data[end:]) if end < len(data) else b""
 
-        fields = head.fields
-        length = 0 if self._to_head or head.status in (204, 304) else head.length
-        if head.status == 101:
+        lowered = head.lower()
+        length = 0 if self._to_head or status in (204, 304) else body_length(lowered, UNTIL_CLOSE)
+        if status == 101:
             # HTTP/2 accepts a WebSocket with the status 200, and has no key to confirm (RFC 8441).
             fields = [
                 (b":status", b"200"),
-                *(field for field in fields[1:] if field[0] != b"sec-websocket-accept"),
+                *(field for field in fields[1:] if field[0].lower() != b"sec-websocket-accept"),
             ]
             length = UNTIL_CLOSE
             connection.ready[self] = None
-        elif (
-            self.is_grpc
-            and head.status != 200
-            and (error := grpc.error_fields(head.status, fields))
-        ):
+        elif status != 200 and self.is_grpc and (error := grpc.error_fields(status, fields)):
             # Translate an HTTP error to a gRPC status, which the client understands.
             fields = error
             length = 0
             self._is_last = True
 
         # Delay a head with a gRPC status until it is known whether a body follows.
-        if self.is_grpc and length == CHUNKED and grpc.status_of(fields) is not None:
+        if self.is_grpc and length == CHUNKED and b"\ngrpc-status:" in lowered:
             self._pending_head = fields
         else:
             connection.codec.send_head(stream, fields, end=not length)
         self._begin_body(length)
-        return data[head.end :]
+        return data[end:]
 
-    def _send_body(self, data: bytes, trailers: bytes, *, end: bool) -> None:
+    def _send_body(self, data: bytes, trailers: Fields, *, end: bool) -> None:
         """Send a part of the body, after the head if that is still pending.
 
         A gRPC status in the head counts only if the head ends the stream ("trailers-only"). Over

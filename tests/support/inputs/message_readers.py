@@ -191,8 +191,10 @@ def read_request(data: bytes) -> None:
     has_token(data, [b"token"])
     is_forwarded("auto", b"GET", data, head.end)
     survives_redirect(data, head.end)
-    write_request(messages.read_request(sent, b"http").fields)
-    messages.write_head(b"", messages.write_lines(messages.read_request(sent, b"http").fields))
+    fields = messages.request_fields(sent, b"http")
+    write_request(fields)
+    messages.write_head(b"", fields)
+    messages.body_length(sent.lower(), 0)
 
 
 def read_response(data: bytes) -> None:
@@ -217,8 +219,8 @@ def read_response(data: bytes) -> None:
     COMPRESSION.applies(sent, head, 10_000)
     coded_head(sent, "gzip")
     not_modified_head(sent, "gzip", b'"a"')
-    fields = messages.read_response(sent).fields
-    messages.plain_response_fields(sent)
+    fields = messages.response_fields(sent)
+    messages.body_length(sent.lower(), 0)
     messages.status_line(fields[0][1])
     grpc.is_type(fields[-1][1])
     grpc.http_status(grpc.status_of(fields))

@@ -30,12 +30,12 @@ from gslb.http.http2.codec import (
 )
 from gslb.http.http2.frames import INTERNAL_ERROR, NO_ERROR, PROTOCOL_ERROR, REFUSED_STREAM
 from gslb.http.http2.messages import (
-    CHUNKED_LINE,
+    CHUNKED_FIELD,
     Fields,
-    read_request,
+    body_length,
+    request_fields,
     status_line,
     write_head,
-    write_lines,
 )
 from gslb.http.http2.multiplexer import Multiplexer
 from gslb.http.http2.stream import StreamTransport
@@ -245,7 +245,11 @@ class ResponseStream(StreamTransport):
     def _write_head(self, data: bytes) -> bytes:
         """Open a stream with the request head in `data`, and return the data after it."""
         connection = self.connection
-        head = read_request(data, connection.scheme)
+        end = data.index(b"\r\n\r\n") + 4
+        head = data[:end]
+        lowered = head.lower()
+        length = body_length(lowered, 0)
+        upgrades = b"\nupgrade:" in lowered
 
         # Reset the state of the previous exchange.
         self._is_ended = False
@@ -257,22 +261,23 @@ class ResponseStream(StreamTransport):
         self.grpc_status: bytes | None = None
 
         # An upgrade is refused here, so that the Connector opens an HTTP/1.1 connection for it.
-        if not (head.upgrades or connection.is_retired):
-            self.stream = connection.codec.send_request(head.fields, end=not head.length)
+        if not (upgrades or connection.is_retired):
+            fields = request_fields(head, connection.scheme)
+            self.stream = connection.codec.send_request(fields, end=not length)
         if not self.stream:
             # The stream ids may be used up, so stop using this connection.
-            if not head.upgrades:
+            if not upgrades:
                 connection.loop.call_soon(connection.retire)
             self._lose(exc=StreamReset(REFUSED_STREAM), soon=True)
             return b""
 
         connection.streams[self.stream] = self
-        self._begin_body(head.length)
-        return data[head.end :]
+        self._begin_body(length)
+        return data[end:]
 
-    def _send_body(self, data: bytes, trailers: bytes, *, end: bool) -> None:
+    def _send_body(self, data: bytes, trailers: Fields, *, end: bool) -> None:
         """Drop trailers on a shared connection (see `protocols.py`). gRPC calls have none."""
-        super()._send_body(data, b"" if self.connection.is_shared else trailers, end=end)
+        super()._send_body(data, () if self.connection.is_shared else trailers, end=end)
 
     # Responses
 
@@ -280,16 +285,16 @@ class ResponseStream(StreamTransport):
         """Convert the head of an interim or final response to HTTP/1.1, for the Upstream.
 
         Args:
-            fields: The header fields, including `:status`.
+            fields: The header fields. nghttp2 has checked that `:status` is the first.
             end: Whether the server has ended the stream with this head, so that no body follows.
         """
         values = dict(fields)
         status = values[b":status"]
-        length = parse_length(values.get(b"content-length", b""))
+        length = parse_length(values[b"content-length"]) if b"content-length" in values else None
         self.is_grpc = grpc.is_type(values.get(b"content-type", b""))
+        kept = list(fields[1:])
 
         # Choose the HTTP/1.1 framing of the body. Interim responses have none.
-        framing = []
         if status < b"200":
             pass
         elif self._is_head_request or status in (b"204", b"304"):
@@ -298,16 +303,17 @@ class ResponseStream(StreamTransport):
             self._expected = 0
             self.grpc_status = grpc.status_of(fields) if self.is_grpc else None
             if length is None:
-                framing = [b"content-length: 0\r\n"]
+                kept.append((b"content-length", b"0"))
         elif length is None or self.is_grpc or b"trailer" in values:
             # Use chunks if the length is unknown, or if trailers may follow, which need chunks.
             self._expected = CHUNKED
-            framing = [CHUNKED_LINE]
-            fields = [field for field in fields if field[0] != b"content-length"]
+            if b"content-length" in values:
+                kept = [field for field in kept if field[0] != b"content-length"]
+            kept.append(CHUNKED_FIELD)
         else:
             self._expected = length
 
-        head = write_head(status_line(status), write_lines(fields) + framing)
+        head = write_head(status_line(status), kept)
         self._head += head
         if not head or len(self._head) > HEADS_BYTES_MAX:
             self._lose(PROTOCOL_ERROR)
