@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 from time import monotonic
 from typing import cast
@@ -159,24 +159,25 @@ class Multiplexer(asyncio.Protocol, ABC):
 
         With 64 connections of one stream each, this saves a quarter of the CPU time.
         """
-        due = scheduled.copy()
-        scheduled.clear()
-        if len(due) > TURN_CONNECTIONS_MAX:
+        count = len(scheduled)
+        due = scheduled[:TURN_CONNECTIONS_MAX]
+        if later := scheduled[TURN_CONNECTIONS_MAX:]:
             # The others get the next turns, but not servers: they may close before their turn.
-            later = due[TURN_CONNECTIONS_MAX:]
-            due[TURN_CONNECTIONS_MAX:] = [
-                connection for connection in later if connection.reads_to_end
-            ]
-            scheduled += [connection for connection in later if not connection.reads_to_end]
-            if scheduled:
-                scheduled[0].loop.call_soon(Multiplexer._flush, scheduled)
-        _each(Multiplexer._decode, list(filter(_has_input, due)))
+            due += [connection for connection in later if connection.reads_to_end]
+            later = [connection for connection in later if not connection.reads_to_end]
+        _each(Multiplexer._decode, filter(_has_input, due))
         if ready := list(filter(_has_ready_streams, due)):
             _each(Multiplexer._deliver, ready)
             # This is already the end of the turn, so the batch would wait for the next one.
             get_scheduler().write_batch.flush_all()
+            due += scheduled[count:]  # and so would what was just written to other connections
+            count = len(scheduled)
+
+        scheduled[:count] = later
+        if scheduled:
+            scheduled[0].loop.call_soon(Multiplexer._flush, scheduled)
         _each(Multiplexer._encode, due)
-        _each(Multiplexer._write, list(filter(_has_output, due)))
+        _each(Multiplexer._write, filter(_has_output, due))
 
     def _decode(self) -> None:
         """Decode buffered input, until it is used up or this turn's limits are reached."""
@@ -296,13 +297,12 @@ class Multiplexer(asyncio.Protocol, ABC):
         self.connection_lost(None)
 
 
-def _each(step: Callable[[Multiplexer], None], connections: list[Multiplexer]) -> None:
+def _each(step: Callable[[Multiplexer], None], connections: Iterable[Multiplexer]) -> None:
     """Run a step for all connections. An error ends only its own, as in a callback of the loop."""
-    remaining = iter(connections)
-    while connections:
-        # One context for all, because it costs as much as a short step.
-        with Contained("a connection of HTTP/2"):
-            for connection in remaining:
-                step(connection)
-            return
-        connection.transport.abort()  # its step has failed; the next round takes the others
+    for connection in connections:
+        try:
+            step(connection)
+        except Exception:
+            with Contained("a connection of HTTP/2"):
+                raise
+            connection.transport.abort()
