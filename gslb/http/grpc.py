@@ -80,9 +80,9 @@ def status_of(fields: Iterable[tuple[bytes, bytes]]) -> bytes | None:
     return None
 
 
-def http_status(status: bytes | None) -> int:
-    """Return the HTTP status that a gRPC status counts as; 0 for None."""
-    return 0 if status is None else _HTTP_STATUSES.get(status, 500)
+def http_status(status: bytes) -> int:
+    """Return the HTTP status that a gRPC status counts as."""
+    return _HTTP_STATUSES.get(status, 500)
 
 
 def error_fields(status: int, fields: Iterable[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:

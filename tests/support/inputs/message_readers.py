@@ -223,7 +223,7 @@ def read_response(data: bytes) -> None:
     messages.body_length(sent.lower(), 0)
     messages.status_line(fields[0][1])
     grpc.is_type(fields[-1][1])
-    grpc.http_status(grpc.status_of(fields))
+    grpc.http_status(grpc.status_of(fields) or b"")
     grpc.error_fields(head.status, fields)
 
 

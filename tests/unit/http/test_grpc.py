@@ -33,7 +33,7 @@ def test_only_three_statuses_are_failures_of_a_server():
     lines = {number: b"HTTP/1.1 %d" % grpc.http_status(b"%d" % number) for number in range(17)}
     failed = {number for number, line in lines.items() if is_server_failure(line)}
     assert failed == {2, 14, 15}
-    assert grpc.http_status(grpc.status_of([(b"a", b"14")])) == 0
+    assert grpc.status_of([(b"a", b"14")]) is None
 
 
 @pytest.mark.parametrize("reason", ERRORS)

@@ -64,6 +64,9 @@ DRAINING_RETRY_S = 1.0
 # This limits the heads of interim responses that pile up for a slow client.
 HEADS_BYTES_MAX = 2 * RESPONSE_HEAD_BYTES_MAX
 
+# The field as the proxy spells it when it adds Date, which most gRPC servers omit.
+_CHUNKED_CALL_FIELD = (b"Transfer-Encoding", b"chunked")
+
 log = logging.getLogger("gslb.worker")
 
 
@@ -309,7 +312,7 @@ class ResponseStream(StreamTransport):
             self._expected = CHUNKED
             if b"content-length" in values:
                 kept = [field for field in kept if field[0] != b"content-length"]
-            kept.append(CHUNKED_FIELD)
+            kept.append(_CHUNKED_CALL_FIELD if self.is_grpc else CHUNKED_FIELD)
         else:
             self._expected = length
 

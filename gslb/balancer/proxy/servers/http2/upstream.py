@@ -23,16 +23,16 @@ class Http2Upstream(ReportingUpstream):
 
     def _forward_head(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
         """Retry a gRPC call that has failed without a message, by its equivalent HTTP status."""
-        status = None if head.length else self.transport.grpc_status
-        if request.retries_status(grpc.http_status(status)):
-            return
-        if status == grpc.DEADLINE_EXCEEDED:
-            request.call_timed_out()
+        if not head.length and (status := self.transport.grpc_status) is not None:
+            if request.retries_status(grpc.http_status(status)):
+                return
+            if status == grpc.DEADLINE_EXCEEDED:
+                request.call_timed_out()
         super()._forward_head(request, data, head)
 
     def _finish_response(self, request: ResponseReceiver, reusable: bool) -> None:
-        status = self.transport.grpc_status
-        if outcome := grpc.http_status(status):
+        if (status := self.transport.grpc_status) is not None:
+            outcome = grpc.http_status(status)
             status_line = b"HTTP/1.1 %d" % outcome
             has_failed = status == grpc.INTERNAL or is_server_failure(status_line)
             is_late = has_failed and not is_server_failure(self.status_line)
