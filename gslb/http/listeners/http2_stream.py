@@ -35,8 +35,8 @@ class RequestStream(StreamTransport):
     __slots__ = (
         "_is_last",
         "_is_tunnel",
+        "_parsed",
         "_pending_head",
-        "_plain",
         "_to_head",
         "is_grpc",
     )
@@ -66,7 +66,7 @@ class RequestStream(StreamTransport):
         elif not end:
             headers = self._expect_body(headers, fields)
 
-        self._head, host, self._plain = write_request(headers)
+        self._head, host, self._parsed = write_request(headers)
         if not self._head:
             self._lose(PROTOCOL_ERROR)
         elif b"authorization" in fields and is_connection_login(self._head):
@@ -143,12 +143,12 @@ class RequestStream(StreamTransport):
                 self._pass_on(head)
 
     def _pass_on(self, data: bytes) -> None:
-        plain = self._plain
-        if plain is None:
+        parsed = self._parsed
+        if parsed is None:
             self._protocol.data_received(data)
         else:
-            self._plain = None
-            self._protocol.parsed_received(data, plain)
+            self._parsed = None
+            self._protocol.parsed_received(data, parsed)
 
     def _deliver_tunnel(self) -> None:
         """Buffer data until the protocol switch, as it would look like another request."""
@@ -157,7 +157,7 @@ class RequestStream(StreamTransport):
             head = self._head
             self._head = b""
             if head:
-                self._protocol.data_received(head)
+                self._pass_on(head)
             return
 
         # Present the end of the client's stream to the protocol as a half-close, once.
@@ -174,7 +174,7 @@ class RequestStream(StreamTransport):
     # Responses
 
     def write_response(self, head: bytes, body: bytes) -> None:
-        """Write a whole plain response, whose framing the caller has already checked."""
+        """Write a whole response, whose framing the caller has already checked."""
         # An early response has to end the request, and the errors of gRPC calls are translated.
         if self.stream and self._is_read and body and not (self._is_sent or self.is_grpc):
             self.connection.responses.append((self.stream, response_fields(head), body))
