@@ -230,8 +230,9 @@ class Http2Codec:
     def send_response(self, stream: int, fields: Fields, body: bytes) -> None:
         """Send a whole response."""
         try:
-            self._connection.send_response(stream, fields)
-            self._connection.send_data(stream, body, end_stream=True)
+            self._connection.send_response(stream, fields, end_stream=not body)
+            if body:
+                self._connection.send_data(stream, body, end_stream=True)
         except NGH2Error:
             pass
 

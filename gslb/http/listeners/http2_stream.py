@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import os
 from typing import Protocol
@@ -43,6 +44,14 @@ class RequestStream(StreamTransport):
     connection: RequestCarrier
     _protocol: HttpConnection  # until the stream becomes a tunnel
 
+    def __init__(self, connection: RequestCarrier, protocol: asyncio.Protocol) -> None:
+        # No stream follows one that leaves these changed, so `begin` needn't reset them.
+        self._is_last = False
+        self._is_tunnel = False
+        # The head of a response that may turn out to have no body.
+        self._pending_head: Fields = ()
+        super().__init__(connection, protocol)
+
     # Requests
 
     def begin(self, stream: int, headers: Fields, *, end: bool) -> None:
@@ -52,10 +61,6 @@ class RequestStream(StreamTransport):
         self._is_read = False
         self._is_sent = False
         self.is_grpc = False  # this stays as it is until the next stream begins
-        self._is_last = False
-        self._is_tunnel = False
-        # The head of a response that may turn out to have no body.
-        self._pending_head: Fields = ()
         self._expected = 0
 
         fields = dict(headers)
@@ -176,7 +181,7 @@ class RequestStream(StreamTransport):
     def write_response(self, head: bytes, body: bytes) -> None:
         """Write a whole response, whose framing the caller has already checked."""
         # An early response has to end the request, and the errors of gRPC calls are translated.
-        if self.stream and self._is_read and body and not (self._is_sent or self.is_grpc):
+        if self.stream and self._is_read and not (self._is_sent or self.is_grpc):
             self.connection.responses.append((self.stream, response_fields(head), body))
             self.connection.flush_soon()
             self._is_sent = True
