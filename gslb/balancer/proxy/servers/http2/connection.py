@@ -238,9 +238,10 @@ class ResponseStream(StreamTransport):
     Attributes:
         is_grpc: Whether the current response is that of a gRPC call.
         grpc_status: That of the call, once it has arrived.
+        is_trailers_only: Whether that status has come in the head, which has ended the call.
     """
 
-    __slots__ = ("_is_head_request", "grpc_status", "is_grpc")
+    __slots__ = ("_is_head_request", "grpc_status", "is_grpc", "is_trailers_only")
     connection: ServerConnection
 
     # Requests
@@ -258,7 +259,7 @@ class ResponseStream(StreamTransport):
         self._is_ended = False
         self._is_read = False
         self._is_sent = False
-        self.is_grpc = False
+        self.is_grpc = self.is_trailers_only = False
         self._is_head_request = data.startswith(b"HEAD ")
         self._expected = UNTIL_CLOSE
         self.grpc_status: bytes | None = None
@@ -305,6 +306,7 @@ class ResponseStream(StreamTransport):
         elif end:
             self._expected = 0
             self.grpc_status = grpc.status_of(fields) if self.is_grpc else None
+            self.is_trailers_only = self.grpc_status is not None
             if length is None:
                 kept.append((b"content-length", b"0"))
         elif length is None or self.is_grpc or b"trailer" in values:

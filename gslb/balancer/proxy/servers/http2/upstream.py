@@ -54,7 +54,7 @@ class Http2Upstream(ReportingUpstream):
         return b""
 
     def _needs_head(self, data: bytes) -> bool:
-        return self.transport.is_grpc or super()._needs_head(data)
+        return self.transport.is_trailers_only or super()._needs_head(data)
 
     def _handle_loss(self, exc: Exception | None) -> None:
         request = self.request
