@@ -50,7 +50,8 @@ class Multiplexer(asyncio.Protocol, ABC):
 
     It connects one socket to many `StreamTransport` objects. Received data isn't processed at once.
     At the end of each turn of the event loop, the connection decodes its input, delivers it to the
-    streams, encodes what they have written, and writes that to the socket in one piece.
+    streams, encodes what they have written, and writes that to the socket in one piece. Only a stream
+    whose queue is full has it written earlier: see `flush`.
 
     Attributes:
         transports: All its transports, also those without a current stream.

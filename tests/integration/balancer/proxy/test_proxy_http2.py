@@ -503,6 +503,26 @@ async def test_a_drain_says_goaway_at_once_while_a_response_goes_on(http2, backe
         await until(lambda: client.closed and not running.proxy.active)
 
 
+@pytest.mark.parametrize("has_length", [True, False])
+async def test_frames_of_all_sizes_are_delivered_in_several_turns(
+    http2, backend, monkeypatch, has_length
+):
+    monkeypatch.setattr("gslb.http.http2.stream.DELIVERED_BYTES_MAX", 20_000)
+    parts = [bytes([n]) * size for n, size in enumerate([1, 0, 7, 16_384, 1_023, 2, 1_024] * 3)]
+    body = b"".join(parts)
+    server = await backend()
+    running = await http2(server)
+    async with Http2Client(running.port) as client:
+        length = [("content-length", str(len(body)))] if has_length else []
+        stream = client.request(method="PUT", headers=length, end=False)
+        for part in parts:
+            client.h2.send_data(stream, part)
+        client.h2.end_stream(stream)
+        client.flush()
+        assert (await client.reply(stream)).status == 200
+    assert server.bodies == [body]
+
+
 async def test_a_window_of_one_byte(http2, backend):
     running = await http2(
         await backend(reply=b"HTTP/1.1 200 OK\r\nContent-Length: 50\r\n\r\n" + b"x" * 50)
