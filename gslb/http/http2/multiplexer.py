@@ -266,8 +266,8 @@ class Multiplexer(asyncio.Protocol, ABC):
 
     def _submit(self) -> None:
         """Pass the collected complete responses to the codec."""
-        for stream, fields, body in self.responses:
-            self.codec.send_response(stream, fields, body)
+        for response in self.responses:
+            self.codec.send_response(*response)
         self.responses.clear()
 
     def _write(self) -> None:

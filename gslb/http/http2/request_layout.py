@@ -30,7 +30,8 @@ NAMES_BYTES_MAX = 1_024
 
 _CONTROL_BYTES = bytes((*range(0x09), *range(0x0A, 0x20), 0x7F))
 _is_name = re.compile(TOKEN).fullmatch
-_MISSING = -1  # the index of the empty value that follows those of a request
+_MISSING = -1  # the index of _EMPTY_VALUE, which follows the values of a request
+_EMPTY_VALUE = (b"",)
 
 
 class _Layout:
@@ -107,8 +108,7 @@ def write_request(headers: Fields) -> tuple[bytes, bytes, RequestHead | None]:
     names, values = zip(*headers, strict=True)
     is_short = len(b":".join(names)) <= NAMES_BYTES_MAX
     layout = _cached_layout(names) if is_short else _Layout(names)
-    values += (b"",)
-    arranged = layout.arrange(values)
+    arranged = layout.arrange(values + _EMPTY_VALUE)
     text = layout.template % arranged
     method, target, host = arranged[:3]
 
@@ -117,10 +117,13 @@ def write_request(headers: Fields) -> tuple[bytes, bytes, RequestHead | None]:
     if size - len(text.translate(None, _CONTROL_BYTES)) != 2 * layout.lines:
         return text if text.count(b"\n") == layout.lines else b"", host, None
 
-    length = values[layout.length_index]
-    start = PLAIN_START(text) if layout.is_valid and size <= PLAIN_HEAD_BYTES_MAX else None
-    if start is None or (layout.length_index != _MISSING and parse_length(length) is None):
+    if not (layout.is_valid and size <= PLAIN_HEAD_BYTES_MAX and PLAIN_START(text)):
         return text, host, None
+    length = None
+    if layout.length_index != _MISSING:
+        length = values[layout.length_index]
+        if parse_length(length) is None:
+            return text, host, None
 
     head = RequestHead(method, target, host, length, size)
     if layout.specials:

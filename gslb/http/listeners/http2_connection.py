@@ -91,7 +91,9 @@ class Http2Connection(Multiplexer):
 
     def is_misdirected(self, host: bytes) -> bool:
         """Whether a request for this host belongs on another connection (RFC 9113 §9.1.1)."""
-        if host != self._host and self._serves(host.decode("latin-1")):
+        if host == self._host:
+            return False
+        if self._serves(host.decode("latin-1")):
             self._host = host
         return host != self._host
 
