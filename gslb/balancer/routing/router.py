@@ -1,13 +1,15 @@
 """Finds the route of a request: the first one that matches, in declared order.
 
 The proxy calls it for each request. A thousand routes cost little more than ten: each host has its
-paths in dictionaries, with one lookup for each distinct prefix length, and its patterns in a set
-that is matched in one pass. Conditions are tested only for routes whose host and path match. Routes
-that require a value of a header or a parameter, or its beginning, are in dictionaries by that value.
+paths in dictionaries, with at most one lookup for each distinct prefix length, and its patterns in
+a set that is matched in one pass. Conditions are tested only for routes whose host and path match.
+Routes that require a value of a header or a parameter, or its beginning, are in dictionaries by
+that value.
 """
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Generic, NamedTuple, TypeVar
@@ -82,8 +84,24 @@ class _SamePath:
                 yield from indexes
 
 
+class _Matches:
+    """The routes of one host that match a path. `first` is the lowest index among them."""
+
+    __slots__ = ("first", "groups")
+
+    def __init__(self, *groups: _SamePath) -> None:
+        self.groups = groups
+        self.first = min([same.first for same in groups], default=sys.maxsize)
+
+
+_NO_MATCHES = _Matches()
+
+
 class _PathIndex:
-    """Indexes the routes of one host by their exact path, their prefix or their pattern.
+    """The routes of one host, indexed by path.
+
+    Each exact path and each prefix also lists the routes of the shorter prefixes that it begins
+    with. So a search ends at the longest one.
 
     Args:
         routes: Each route with its index in the declared order.
@@ -93,40 +111,50 @@ class _PathIndex:
         ValueError: RE2 doesn't support a pattern.
     """
 
-    __slots__ = ("_exact", "_pattern_set", "_patterns", "_prefix_lengths", "_prefixes")
+    __slots__ = ("_exact", "_groups", "_lengths", "_pattern_set", "_patterns", "_prefixes")
 
     def __init__(self, routes: Iterable[tuple[int, Route]], keys: Sequence[_Key | None]) -> None:
-        self._exact: dict[str, _SamePath] = {}
-        self._prefixes: dict[str, _SamePath] = {}
+        exact: dict[str, _SamePath] = {}
+        prefixes: dict[str, _SamePath] = {}
         patterns: dict[str, _SamePath] = {}
         for index, route in routes:
             path = route.path
             if route.pattern or is_glob(path):
                 table, path = patterns, route.pattern or glob_pattern(path)
             elif path.endswith("*") or not path:
-                table, path = self._prefixes, path[:-1]
+                table, path = prefixes, path[:-1]
             else:
-                table = self._exact
+                table = exact
             table.setdefault(path, _SamePath(index)).add(index, keys[index])
-        self._prefix_lengths = tuple({len(prefix) for prefix in self._prefixes})
+        self._groups = *exact.values(), *prefixes.values(), *patterns.values()
+        self._lengths = sorted(set(map(len, prefixes)), reverse=True)
+
+        def above(path: str) -> list[_SamePath]:
+            starts = (path[:length] for length in self._lengths if length <= len(path))
+            return [prefixes[start] for start in starts if start in prefixes]
+
+        self._exact = {path: _Matches(same, *above(path)) for path, same in exact.items()}
+        self._prefixes = {prefix: _Matches(*above(prefix)) for prefix in prefixes}
         self._patterns = list(patterns.values())  # by index in the set
         self._pattern_set = PatternSet(tuple(patterns)) if patterns else None
 
-    def matching(self, path: str) -> list[_SamePath]:
-        """Return the routes that match `path`. Some may be listed twice."""
-        found = [self._exact[path]] if path in self._exact else []
-        for length in self._prefix_lengths:
-            if (same := self._prefixes.get(path[:length])) is not None:
-                found.append(same)  # noqa: PERF401 - before Python 3.12, a comprehension is a call
-        if self._pattern_set is not None:
-            found += map(
-                self._patterns.__getitem__, self._pattern_set.matching(path.encode("ascii"))
-            )
-        return found
+    def matching(self, path: str) -> _Matches:
+        """Return the routes that match `path`."""
+        found = self._exact.get(path)
+        if found is None:
+            for length in self._lengths:
+                if (found := self._prefixes.get(path[:length])) is not None:
+                    break
+            else:
+                found = _NO_MATCHES
+        if self._pattern_set is None:
+            return found
+        indexes = self._pattern_set.matching(path.encode("ascii"))
+        return _Matches(*found.groups, *map(self._patterns.__getitem__, indexes))
 
     def every(self) -> Iterator[int]:
         """Yield the indexes of the routes for all paths."""
-        for same in (*self._exact.values(), *self._prefixes.values(), *self._patterns):
+        for same in self._groups:
             yield from same.every()
 
 
@@ -208,9 +236,9 @@ class Router(Generic[T]):
             path = normal_path(path)
         best = len(self._values)
         for paths in self._by_host.get(host) or self._indexes_for(host):
-            for same in paths.matching(path):
-                if same.first < best:  # noqa: PLR1730 - min() is slower
-                    best = same.first
+            first = paths.matching(path).first
+            if first < best:  # noqa: PLR1730 - min() is slower
+                best = first
         return self._values[best] if best < len(self._values) else None
 
     def choose(self, request: Request, host: str = "") -> T | None:
@@ -226,7 +254,7 @@ class Router(Generic[T]):
         fields = _Fields(request)
         candidates: set[int] = set()
         for paths in self._indexes_for(host or request.host):
-            for same in paths.matching(path):
+            for same in paths.matching(path).groups:
                 candidates.update(same.candidates(fields))
         for index in sorted(candidates):
             conditions = self._conditions[index]
