@@ -296,11 +296,13 @@ class StickySessions:
     def add_cookie(self, exchange: HttpExchange, head: bytes) -> bytes:
         """Add our cookie to a response head if the session begins or has changed."""
         stickiness = exchange.pool.stickiness
+        if not exchange.session.sets_cookie and isinstance(stickiness, CookieStickiness):
+            return head  # as for most responses
         server = exchange.request.server
         assert server is not None
         wall_s = self._runtime.wall_s
 
-        if isinstance(stickiness, CookieStickiness) and exchange.session.sets_cookie:
+        if isinstance(stickiness, CookieStickiness):
             session = exchange.session.session or stickiness.begin(
                 server, wall_s, os.urandom(ID_BYTES)
             )
