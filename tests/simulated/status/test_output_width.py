@@ -69,7 +69,10 @@ class Reader(Recorder):
         line = f"{command} {arguments}"
         output = self.read(line, on)
         assert output and "Usage:" not in output, output
-        self._outputs[command].append({})
+        if line == "status ":  # the recorder reads the state from it
+            super()._run(command, on=on)
+        else:
+            self._outputs[command].append({})
         self.commands.add(command)
         if command.startswith(QUERIES) and not command.endswith(CHANGES):
             assert names(self.read(line, on, columns=1000)) <= names(output), line
