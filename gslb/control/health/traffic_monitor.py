@@ -14,7 +14,7 @@ from functools import cache, partial
 from operator import sub
 from typing import TypeVar
 
-from gslb.balancer.availability import eligible, fail_open_by_pool, of_pool
+from gslb.balancer.availability import by_pool, eligible, fail_open_by_pool
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
 from gslb.balancer.passive_health import MEASURED_S, PassiveHealth
 from gslb.balancer.routing.pool_services import PoolServices, internal_pools, services_of_pools
@@ -237,12 +237,13 @@ class TrafficMonitor(Component):
         status = self._publisher.status
         http_pools = balancer.pools.keys() - balancer.tcp_pools
         traffic_share = self._traffic_share(now)
+        all_states, all_flags = by_pool(status.servers), by_pool(status.server_flags)
         for name, counts in self._passive_health.delivered_by_pool(now - COMPARE_S).items():
             counters = [sample.servers[name] for sample in samples if name in sample.servers]
             if name not in http_pools or len(counters) <= 1:
                 continue
-            states = of_pool(name, status.servers)
-            flags = of_pool(name, status.server_flags).items()
+            states = all_states[name]
+            flags = all_flags[name].items()
             fail_open = {server_id for server_id, one in flags if one.may_fail_open}
             overloaded = {server_id for server_id, one in flags if one.is_overloaded}
             load = LoadStep(

@@ -18,7 +18,7 @@ import math
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from gslb.balancer.availability import eligible, of_pool
+from gslb.balancer.availability import by_pool, eligible
 from gslb.balancer.own_address import is_loopback
 from gslb.common.resolver.client import NoReply
 from gslb.config.schema.config import Config
@@ -297,13 +297,12 @@ class ServerPreCheck:
 
     def _dead_pools(self) -> set[str]:
         """Return the active pools that have no usable server, or too few."""
-        states = self._publisher.status.servers
-        affected = {ServerKey.parse(key).pool for key in states}
+        states = by_pool(self._publisher.status.servers)
         dead = set()
         for pool in _pools(self._plans.plan):
             # The other pools have all their servers.
-            if pool.name in affected or not any(server.weight for server in pool.servers):
-                eligibility = eligible(pool, of_pool(pool.name, states), {})
+            if pool.name in states or not any(server.weight for server in pool.servers):
+                eligibility = eligible(pool, states[pool.name], {})
                 if not eligibility.available or not eligibility.servers:
                     dead.add(pool.name)
         return dead

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from gslb.balancer.availability import of_pool
+from gslb.balancer.availability import by_pool
 from gslb.balancer.breakers.outcomes import Outcome, OutcomeTally
 from gslb.balancer.pool import PoolState
 from gslb.model import BreakerState, Server
@@ -149,8 +149,8 @@ class OutcomeRecorder:
         self.tally.keep_only({server.id for server in pool.servers})
 
     def update(self, breakers: Mapping[str, BreakerState]) -> None:
-        """Apply a new Status."""
-        self.tally.update(of_pool(self._state.pool.name, breakers))
+        """Apply the states of this pool's breakers in a new Status, by server id."""
+        self.tally.update(breakers)
 
     # Outcomes
 
@@ -297,8 +297,9 @@ class OutcomeReporter:
 
     def update(self, breakers: Mapping[str, BreakerState]) -> None:
         """Pass the breaker states of a new Status on to all pools."""
-        for recorder in self._recorders.values():
-            recorder.update(breakers)
+        states = by_pool(breakers)
+        for name, recorder in self._recorders.items():
+            recorder.update(states[name])
 
     def accept_permit(self, pool: str, server_id: str, epoch: int, permit: int) -> None:
         """Pass a permit from control on to its pool, if that still exists."""
