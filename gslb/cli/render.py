@@ -16,6 +16,7 @@ from gslb.admin.explanation import (
 )
 from gslb.cli.answers import Responses
 from gslb.cli.terminal import Output, Table, escape
+from gslb.common.text import percent
 from gslb.model import Factor, State
 
 if TYPE_CHECKING:  # every command imports this module, and few need these
@@ -131,7 +132,7 @@ def _print_country(service: str, country: ExplainedCountry) -> None:
     console.print(escape(f"{service} for {country.name}, by its networks in {source}:"))
     rows = table("region", "share", "for example", "reason", indent="  ")
     for one in country.shares:
-        cells = one.region or "no region", f"{100 * one.share:.0f} %", one.network, one.reason
+        cells = one.region or "no region", percent(one.share), one.network, one.reason
         rows.add_row(*map(escape, cells))
     console.print(rows)
     console.print()

@@ -28,6 +28,8 @@ def counted(count: int, noun: str) -> str:
 
 def percent(share: float) -> str:
     """Format a share as a percentage, such as `4 %` or `0.03 %`."""
+    if 0 < share < 1e-5:
+        return "less than 0.001 %"
     return f"{100 * share:.0f} %" if share >= 0.01 else f"{100 * share:.1g} %"
 
 

@@ -60,4 +60,8 @@ def test_untrusted_text_cannot_be_added_to_a_message():
 
 
 def test_a_small_share_is_not_shown_as_zero():
-    assert [percent(share) for share in (0.04, 0.0003)] == ["4 %", "0.03 %"]
+    assert [percent(share) for share in (0.04, 0.0003, 1e-7)] == [
+        "4 %",
+        "0.03 %",
+        "less than 0.001 %",
+    ]
