@@ -256,7 +256,7 @@ class AdminApi:
         app.router.add_get("/", partial(self._serve_index, api))
         static_files.add_routes(app.router)
         api.get("/version", "The node's name, version and Unix socket", self._version)
-        api.get(OPENAPI, "The OpenAPI document", openapi.Endpoint(api.registered).serve)
+        api.get(OPENAPI, "The OpenAPI document", openapi.DocumentEndpoint(api.registered).serve)
         api.get("/session", "The user who is signed in", self._describe_session)
         demo_api.add_routes(api)
         for add_routes in routes:

@@ -89,7 +89,7 @@ class ExplainedAnswer:
 
 
 @dataclass(frozen=True, slots=True)
-class CountryShare:
+class CountryRegion:
     """The clients of a country that get one region."""
 
     region: Annotated[str, doc("empty for those that get none")]
@@ -105,7 +105,7 @@ class ExplainedCountry:
     code: Annotated[str, doc("the ISO 3166-1 code")]
     name: str
     measured: Annotated[bool, doc("true: from recent DNS queries; false: from a built-in sample")]
-    shares: Annotated[Sequence[CountryShare], doc("largest first")]
+    shares: Annotated[Sequence[CountryRegion], doc("largest first")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

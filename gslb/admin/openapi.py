@@ -35,7 +35,7 @@ class _SchemaGenerator(GenerateJsonSchema):
         return False
 
 
-class Endpoint:
+class DocumentEndpoint:
     """Serves the document of some operations, which must all be there by the first request.
 
     Generating it takes a third of a second. That happens once, and outside the event loop, which

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from gslb.admin.explanation import CountryShare, ExplainedCountry, ExplainError, Explanation
+from gslb.admin.explanation import CountryRegion, ExplainedCountry, ExplainError, Explanation
 from gslb.control.status.client_map import country_shares, evenly_spread, group_by_location
 from gslb.control.status.explain import (
     ExplainInput,
@@ -71,7 +71,7 @@ def look_up(
         if network
     }
     shares = [
-        CountryShare(
+        CountryRegion(
             region, share, network, examples[network].reason if network in examples else ""
         )
         for region, share, network in found

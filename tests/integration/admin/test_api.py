@@ -36,6 +36,7 @@ from gslb.control.rollout import reload_api
 from gslb.control.status import dashboard_feed as page_feed
 from gslb.control.status.api import AdminView
 from gslb.control.status.cluster_view import cluster_view
+from gslb.control.status.explain_api import ExplainApi
 from gslb.errors import ConfigError, ConfigProblem, GslbError
 from gslb.model import AdminAccess, Operator
 from gslb.model.listeners import ADMIN_SOCKET_PREFIX
@@ -94,7 +95,7 @@ class Node:
 
 class View(AdminView):
     def __init__(self, node):
-        super().__init__(node, node, None, None, None, [], {}, None, None, tuple)
+        super().__init__(node, node, None, None, [], {})
         self.node = node
 
     def _scrape(self):
@@ -106,7 +107,12 @@ class View(AdminView):
     def _processes(self):
         return [SimpleNamespace(role="worker", ready=self.node.ok)]
 
-    def _explain(self, query: ExplainQuery):
+
+class Explanations(ExplainApi):
+    def __init__(self):
+        pass
+
+    async def _explain(self, query: ExplainQuery):
         if query.name != "www.example.com":
             raise GslbError(f"{query.name!r} is not a service")
         return {"name": query.name, "client": query.client}
@@ -165,7 +171,11 @@ async def serve(tmp_path):
                 sock.close()  # its file is still there
                 sock = socket.create_server(("127.0.0.1", 0))
             app = make_app(
-                [View(node).add_routes, Reloads(node, node, node).add_routes],
+                [
+                    View(node).add_routes,
+                    Explanations().add_routes,
+                    Reloads(node, node, node).add_routes,
+                ],
                 access=partial(with_operator, token, access) if token else access,
                 socket_path=path,
                 trusted=trusted,

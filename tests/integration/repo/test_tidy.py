@@ -50,6 +50,7 @@ MAY_CATCH_ALL = {
     "gslb/balancer/proxy/tcp/forwarder.py": 1,
     "gslb/balancer/proxy/servers/upstream.py": 1,
     "gslb/edge/frontdoor/frontdoor.py": 1,
+    "gslb/http/http2/multiplexer.py": 1,
     "gslb/http/listeners/http_server.py": 1,
 }
 MAY_START_TASKS = {  # all others use gslb/common/tasks.py, which starts them again
@@ -424,7 +425,7 @@ def test_every_test_can_fail() -> None:
     assert idle == []
 
 
-JUDGING = re.compile(r"_?(assert|check|expect|until|stays|wait|timeout|raises|warns|fail)")
+JUDGING = re.compile(r"_?(assert|check|expect|until|shows|stays|wait|timeout|raises|warns|fail)")
 
 
 def judges(node: Function, helpers: dict[str, Function]) -> bool:

@@ -110,7 +110,7 @@ async def test_a_preview_equals_the_override(new_edge, earlier, reports, change)
         edge.reports = reports
         edge.run(SETTLED_S)
         what_if, control = edge.components.what_if, edge.components.overrides
-        overrides = control.after(override_request(*change))
+        overrides = control.after(override_request(*change)).active
         preview = what_if.status(replace(what_if.facts(), overrides=overrides))
         predicted = {name: edge.answers(name, preview) for name in SETTINGS["services"]}
 
@@ -149,7 +149,7 @@ async def test_a_preview_changes_nothing(new_edge):
         control = edge.components.overrides
         [hold] = control.active()
         assert isinstance(hold, Hold)
-        assert control.after(override_request("eu-west", "auto")) == []
+        assert control.after(override_request("eu-west", "auto")).active == []
         assert control.active() == [hold]
 
 

@@ -57,6 +57,7 @@ class Edge:
             ServingMonitor(members, ServerMonitor(self.publisher)),
             leaders=self.leaders.known,
             remote_servers=list,
+            server_tables=None,
             failing=dict,
         )
         for part in (regions, self.checks, self.leaders):
@@ -94,7 +95,9 @@ class Edge:
         return self.sees()
 
     def rule_against(self, action, target):
-        return self.overrides.check(override_request(target, action))[1]
+        api = self.overrides
+        request = api._validate(override_request(target, action))
+        return api._violation(request, api._outlook({}), self.leaders.known())
 
     def reply(self):
         responder = Responder(self.world, self.locator, self.counters)
