@@ -2,7 +2,7 @@
 
 A resumed handshake verifies no certificate. So a session is offered only with the context, the
 server name and the address with which it was verified. A context stands for the pool's TLS
-settings, and is replaced when a CA or a client certificate changes.
+settings, and is replaced when a CA changes.
 
 Only a full handshake yields a session. A server issues new tickets whenever one is resumed, and
 following them would put off the next verification forever. All connections therefore offer the

@@ -327,9 +327,11 @@ class Connector:
 
         handshake = None
         if (context := self.context(connections, alpn)) is not None:
+            # A resumed session lacks the chain of our certificate, so a server may refuse requests.
+            has_certificate = connections.tls is not None and connections.tls.pair is not None
             handshake = _ServerHandshake(
                 context,
-                self._sessions,
+                None if has_certificate else self._sessions,
                 self._runtime.limit_log,
                 connections.server_name,
                 protocol,
@@ -641,7 +643,7 @@ class _ServerHandshake(TlsHandshake):
 
     Args:
         context: The TLS context.
-        sessions: The worker's.
+        sessions: The worker's, or None for a full handshake whose session isn't kept.
         limit_log: The worker's.
         name: The name that the server's certificate must have.
         protocol: Gets the connection afterwards.
@@ -657,7 +659,7 @@ class _ServerHandshake(TlsHandshake):
     def __init__(
         self,
         context: ssl.SSLContext,
-        sessions: SessionCache,
+        sessions: SessionCache | None,
         limit_log: LimitLog,
         name: str,
         protocol: asyncio.Protocol,
@@ -665,14 +667,15 @@ class _ServerHandshake(TlsHandshake):
         is_surplus: Callable[[], bool],
     ) -> None:
         super().__init__(context, limit_log, name)
-        self._resumption_at = partial(Resumption, sessions, context, name)
+        self._resumption_at = sessions and partial(Resumption, sessions, context, name)
         self._protocol = protocol
         self._header = header
         self._is_surplus = is_surplus
         self.outcome: asyncio.Future[OSError | None] = asyncio.get_running_loop().create_future()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.resumption = self._resumption_at(transport.get_extra_info("peername"))
+        if self._resumption_at is not None:
+            self.resumption = self._resumption_at(transport.get_extra_info("peername"))
         super().connection_made(transport)
         if self._header:
             self.transport.write(self._header)

@@ -178,9 +178,10 @@ async def test_a_removed_ca_ends_its_sessions(server_for, proxy_for, version, tm
 
 
 @both_versions
-async def test_a_new_client_certificate_is_presented_at_once(
+async def test_each_connection_presents_the_current_client_certificate(
     server_for, proxy_for, authority, version
 ):
+    """Apache and HAProxy can answer 403 if they only have it from a resumed session."""
     names = []
 
     async def note_name(server, reader, writer):
@@ -198,7 +199,7 @@ async def test_a_new_client_certificate_is_presented_at_once(
         assert await statuses(running, 2) == [200, 200]
         authority.issue("new").copy_to(issued)
     assert names == ["old", "old", "new", "new"]
-    assert server.resumed == [False, True, False, True]
+    assert server.resumed == [False] * 4
 
 
 @both_versions
