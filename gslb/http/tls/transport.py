@@ -31,6 +31,9 @@ REPLY_BYTES_MAX = 65_536
 # Records without data, such as KeyUpdate, cost CPU time, but no limit of HTTP sees them. A peer may
 # send this many at once. It regains one with each second, and one with each record of data.
 DATALESS_RECORDS_MAX = 100
+# A TLS 1.3 client ends its handshake with ChangeCipherSpec and Finished, which take at most this
+# much. If it was asked for a certificate, even an empty one makes that 88 or more (RFC 8446 §4.4.2).
+LAST_FLIGHT_BYTES_MAX = 80
 
 _NO_PROTOCOL = asyncio.Protocol()
 
@@ -107,6 +110,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._flush()  # the alert
             raise
 
+        last_flight_bytes = self._outgoing.pending
         if self._tls.server_side and self._tls.version() == "TLSv1.3":
             self._defer_tickets()
         else:
@@ -118,6 +122,10 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._resumption = None
         elif self._tls.version() != "TLSv1.3":
             self._keep_session()
+        elif last_flight_bytes > LAST_FLIGHT_BYTES_MAX:
+            # The server has asked for a certificate, which `ssl` has no way to tell. Node.js would
+            # report resumed connections as `authorized`, although it has got none.
+            self._resumption = None
         self._tcp.set_protocol(self)
         self.resume_reading()
         return True

@@ -202,6 +202,17 @@ async def test_each_connection_presents_the_current_client_certificate(
     assert server.resumed == [False] * 4
 
 
+async def test_a_server_that_asks_for_a_certificate_sees_each_time_that_there_is_none(
+    server_for, proxy_for, authority
+):
+    """Node.js reports any resumed connection with TLS 1.3 as `authorized`."""
+    server = await server_for()
+    server.tls.load_verify_locations(authority.file)
+    server.tls.verify_mode = ssl.CERT_OPTIONAL
+    assert await statuses(await proxy_for(server), 3) == [200] * 3
+    assert server.resumed == [False] * 3
+
+
 @both_versions
 @pytest.mark.parametrize(("valid_s", "lifetime_s"), [(86_400, 300), (200, 200)])
 async def test_resuming_does_not_put_off_the_next_verification(
