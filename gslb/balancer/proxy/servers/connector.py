@@ -667,7 +667,7 @@ class _ServerHandshake(TlsHandshake):
         is_surplus: Callable[[], bool],
     ) -> None:
         super().__init__(context, limit_log, name)
-        self._resumption_at = sessions and partial(Resumption, sessions, context, name)
+        self._resumption_at = partial(Resumption, sessions, context, name) if sessions else None
         self._protocol = protocol
         self._header = header
         self._is_surplus = is_surplus
