@@ -140,7 +140,7 @@ is_strict_target = re.compile(_STRICT_TARGET).fullmatch
 _ABSOLUTE = re.compile(rb"(?i:(https?))://([^/?]*)(.*)").fullmatch
 HOST = re.compile(_HOST_VALUE).fullmatch
 _METHOD = re.compile(_METHOD_NAME).fullmatch
-_FIELD_LINE = re.compile(FIELD).fullmatch
+_VALID_LINES = re.compile(FIELD + b"*")
 # Empty lines before a request are ignored (RFC 9112 §2.2).
 EMPTY_LINES = re.compile(rb"(?:\r\n)+").match
 _TOKENS = re.compile(
@@ -407,10 +407,11 @@ class RequestParser:
         """Continue where `match` has ended. Return False if the rest is incomplete or malformed."""
         start = head.end
         head.end = end = data.find(b"\r\n\r\n", start - 2, self.head_bytes_max) + 4
-        lines = self._find_specials(data, start, end - 2)
-        if end < start or (lines and not lines[-1][0]):
+        # Count the lines first, because collecting thousands of them takes milliseconds.
+        if end < start or data.count(b"\n", 0, end) > self._fields_max + 2:
             return False
-        if data.count(b"\n", 0, end) > self._fields_max + 2:
+        lines = self._find_specials(data, start, end - 2)
+        if lines and not lines[-1][0]:
             return False
 
         first_lines = data[data.index(b"\n") : start]
@@ -433,10 +434,10 @@ class RequestParser:
         if end > head_bytes_max:
             _raise_too_large(data, head_bytes_max)
 
-        line, *field_lines = data[: end - 4].split(b"\r\n")
+        line, _, fields = data[: end - 2].partition(b"\r\n")
         _check_request_line(line, head_bytes_max // TARGET_SHARE)
-        for field_line in field_lines:
-            _check_field_line(field_line)
+        if invalid := _VALID_LINES.sub(b"", fields, count=1):
+            _raise_field_error(invalid.partition(b"\r\n")[0])
         raise bad_request("too_many_fields", f"more than {self._fields_max} header fields", 431)
 
 
@@ -543,10 +544,8 @@ def _check_request_line(line: bytes, target_bytes_max: int) -> None:
         )
 
 
-def _check_field_line(line: bytes) -> None:
+def _raise_field_error(line: bytes) -> NoReturn:
     """Raise the error for an invalid field line (RFC 9112 §5)."""
-    if _FIELD_LINE(line + b"\r\n"):
-        return
     if line[:1] in (b" ", b"\t"):
         raise bad_request("obs_fold", "a folded or indented field line")
     name, colon, _ = line.partition(b":")

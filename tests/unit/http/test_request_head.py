@@ -13,6 +13,7 @@ from gslb.http.request_head import (
     FIELDS_MAX,
     HEAD_BYTES_MAX,
     TARGET_BYTES_MAX,
+    RequestParser,
     connection_options,
     parse_length,
     parse_request,
@@ -152,6 +153,13 @@ def test_limits():
     assert refusal(head(b"A: " + b"b" * HEAD_BYTES_MAX)) == (431, "head_too_large")
     with pytest.raises(HttpError, match="too large"):
         request_parser(1000).parse(head(b"A: " + b"b" * 1000))
+
+
+def test_surplus_fields_are_refused_before_they_are_collected(monkeypatch):
+    parser = RequestParser(HEAD_BYTES_MAX, b"")
+    monkeypatch.setattr(parser, "_find_specials", lambda *_: pytest.fail("they are collected"))
+    with pytest.raises(HttpError, match="more than 128 header fields"):
+        parser.parse(head(*[b"TE:"] * 6_000))
 
 
 def test_what_can_never_become_a_head_is_refused_before_it_ends():
