@@ -140,7 +140,7 @@ is_strict_target = re.compile(_STRICT_TARGET).fullmatch
 _ABSOLUTE = re.compile(rb"(?i:(https?))://([^/?]*)(.*)").fullmatch
 HOST = re.compile(_HOST_VALUE).fullmatch
 _METHOD = re.compile(_METHOD_NAME).fullmatch
-_VALID_LINES = re.compile(FIELD + b"*")
+_VALID_LINES = re.compile(rb"\A" + FIELD + b"*")
 # Empty lines before a request are ignored (RFC 9112 §2.2).
 EMPTY_LINES = re.compile(rb"(?:\r\n)+").match
 _TOKENS = re.compile(
