@@ -10,7 +10,7 @@ import re
 from collections.abc import Sequence
 from http import HTTPStatus
 
-from gslb.http.request_head import CHUNKED
+from gslb.http.request_head import CHUNKED, TOKEN
 
 Fields = Sequence[tuple[bytes, bytes]]
 
@@ -23,16 +23,16 @@ _STATUS_LINES = {
 _write_line = b": ".join
 
 
-def _fields_except(*omitted: bytes) -> re.Pattern[bytes]:
+def _fields_except(*omitted: bytes) -> bytes:
     """Return a pattern for the name and the value of each line that has none of these names."""
     # An alternative that begins with a class is ruled out much faster than one that ignores case.
     names = b"|".join(b"[%b%b](?i:%b)" % (name[:1], name[:1].upper(), name[1:]) for name in omitted)
-    return re.compile(rb"\n(?!(?:%b):)([^:]++):[ \t]*+([^\r]*[^ \t\r]|)" % names)
+    return rb"\n(?!(?:%b):)(%b):[ \t]*+([^\r]*[^ \t\r]|)" % (names, TOKEN)
 
 
 # Return the fields of a response head, or of a last chunk. The codec puts the names in lower case.
-read_fields = _fields_except(*_CONNECTION_SPECIFIC).findall
-_read_request_fields = _fields_except(*_CONNECTION_SPECIFIC, b"host").findall
+read_fields = re.compile(_fields_except(*_CONNECTION_SPECIFIC)).findall
+_read_request_fields = re.compile(_fields_except(*_CONNECTION_SPECIFIC, b"host")).findall
 _find_host = re.compile(rb"\n(?i:host):[ \t]*+([^ \t\r]*+)").search
 
 
