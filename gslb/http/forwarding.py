@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from collections.abc import Set as AbstractSet
 from typing import NamedTuple
 
 from gslb.http.client_address import HOPS_MAX, LISTS, forwarded_hops, parse_address, single_hop
@@ -277,7 +278,7 @@ def _from_forwarded_node(node: bytes) -> bytes:
     return bare if _is_address(bare) else b"unknown"
 
 
-def _without_named(lines: bytes, options: frozenset[bytes]) -> bytes:
+def _without_named(lines: bytes, options: AbstractSet[bytes]) -> bytes:
     """Remove the field lines that Connection names. It can name any, so all are examined."""
     each = lines.splitlines(keepends=True)
     return b"".join([line for line in each if line.partition(b":")[0].lower() not in options])

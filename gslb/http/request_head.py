@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from functools import lru_cache
 from types import MappingProxyType
 from typing import NoReturn
@@ -203,7 +204,7 @@ class RequestHead:
     upgrade = b""
     trailers = False
     absolute = False
-    options: frozenset[bytes] = frozenset()
+    options: AbstractSet[bytes] = frozenset()
     is_login = False
     is_plain = True
     specials = NO_SPECIALS
@@ -301,6 +302,7 @@ class RequestHead:
             raise bad_request(
                 "bad_connection", "the Connection field is malformed or names a forbidden field"
             )
+        self.options = self.options or set()  # it grows in place, or many lines would be quadratic
         self.options |= named
         self.close = b"close" in self.options
 

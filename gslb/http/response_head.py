@@ -14,6 +14,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Sequence
+from collections.abc import Set as AbstractSet
 
 from gslb.errors import HttpError
 from gslb.http.request_head import (
@@ -110,7 +111,7 @@ class ResponseHead:
 
     close = False
     keep_alive_s = math.inf
-    options: frozenset[bytes] = frozenset()
+    options: AbstractSet[bytes] = frozenset()
     upgrade = b""
     protocols: tuple[bytes, ...] = ()
 
@@ -151,6 +152,7 @@ class ResponseHead:
                     self.keep_alive_s = float(timeout[1])
             elif name == b"connection":
                 named = connection_options(value)
+                self.options = self.options or set()  # it grows in place
                 self.options |= {b"close"} if named is None else named - _FRAMING
             elif name == b"date":
                 self.dated = True
