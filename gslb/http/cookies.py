@@ -53,8 +53,10 @@ def without_cookie(message: bytes, name: bytes) -> bytes:
 def _mention(name: bytes) -> re.Pattern[bytes]:
     """Return a pattern for all that may be this cookie. The group is a value as browsers send it."""
     # It begins with the name, because the engine skips quickly to a literal prefix.
-    text = re.escape(name)
-    return re.compile(rb"%b(?<=[;: \t]%b)(?:=([\w-]++)(?=\r|; [^;\s])|(?![^=;\s]))" % (text, text))
+    return re.compile(
+        rb"%b(?<=[;: \t]%b)(?:=([\w-]++)(?=\r|; [^;\s])|(?![^=;\s]))"
+        % (re.escape(name), re.escape(name))
+    )
 
 
 def take_cookie(message: bytes, name: bytes) -> tuple[bytes, bytes] | None:

@@ -64,7 +64,13 @@ from gslb.http.chunked import ChunkDecoder, ChunkedBody, ChunkedEncoder, Observe
 from gslb.http.client_address import NOBODY, client_end, parse_networks
 from gslb.http.client_certificate import forwarded_certificate
 from gslb.http.compression import Compression, coded_head, not_modified_head
-from gslb.http.cookies import cookie_changes, cookie_set_by, with_cookie, without_cookie
+from gslb.http.cookies import (
+    cookie_changes,
+    cookie_set_by,
+    take_cookie,
+    with_cookie,
+    without_cookie,
+)
 from gslb.http.forwarding import (
     Peer,
     client_scheme,
@@ -173,6 +179,7 @@ def read_request(data: bytes) -> None:
     sent += forwarding_lines(peer, b"host", head.specials) + b"id\r\n\r\n"
     forwarding_lines(peer._replace(real_ip_header="forwarded"), b"host", head.specials)
     method_overrides(data)
+    take_cookie(sent, b"session")
     REWRITE.apply(without_cookie(sent, b"session"), head.target)
     escaped(data)
     variables = RequestVariables(request, has_tls=False, request_id=b"id", region="eu")
