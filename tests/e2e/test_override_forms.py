@@ -210,6 +210,60 @@ async def test_another_target_or_action_keeps_the_reason_and_the_duration(sandbo
     assert (override["reason"], round(override["ends_in_s"] / 3600)) == ("Ada's 2 h test", 8)
 
 
+async def test_the_url_opens_only_the_action_and_the_target_that_it_names(sandbox, page):
+    assert "There is no action “undrain”" in await show_form(page, "undrain", SERVER)
+    assert await page.browser.look(f"{BUTTON} === null")
+    await follow(page, "document.querySelector('.choices a[href*=down]')")
+    await page.shows(f"gslb override force down {SERVER} ")
+    # as typed from a command, with plain slashes
+    assert f"gslb drain {SERVER} " in await page.show(f"overrides/drain/{SERVER}")
+    assert "1 of 9 servers match" in await page.show(f"servers/{SERVER}")
+
+
+# Holds the requests for previews, or those for changes, until `release()`. Counts the changes.
+HOLD = """(previews => {
+  const realFetch = fetch, {promise, resolve} = Promise.withResolvers();
+  window.changes = 0;
+  window.release = () => { fetch = realFetch; resolve(); };
+  fetch = async (address, options) => {
+    if (address.endsWith("/overrides")) changes += 1;
+    if (address.includes("/overrides") && address.includes("dry_run") === previews) await promise;
+    return realFetch(address, options);
+  };
+})"""
+
+
+async def test_a_form_that_is_being_replaced_sends_nothing_and_loses_nothing(sandbox, page):
+    await show_form(page, "drain", "eu-west")
+    await page.browser.look(f"{HOLD}(true)")
+    await choose(page, "Action", "down")
+    await choose(page, "Target", REGION)
+    await page.until("main.ariaBusy")
+    await type_into(page, "Reason", "in a hurry")
+    await press(page, "Enter", 13, "\r")
+    assert await page.browser.look("release(); changes") == 0
+    await page.shows("gslb override force down ap-south --for 2h --reason 'in a hurry'")
+
+
+async def test_the_progress_of_a_change_from_its_request_until_somebody_ends_it(sandbox, page):
+    await show_form(page, "drain", SERVER)
+    await page.browser.look(f"{HOLD}(false)")
+    await submit(page)
+    text = await page.text()
+    await page.browser.look("release()")
+    assert "Waiting for edge-1 to confirm" in text
+    await page.shows("The override is active")
+    set_override(sandbox, target=SERVER, action="auto")
+    assert "Undo" not in await page.shows("The override is no longer active")
+    await page.until(f"!{BUTTON}.disabled")
+
+
+async def test_the_list_gives_the_result_of_the_health_checks(sandbox, page):
+    give(sandbox, REGION, ["drain"])
+    await show_form(page, "auto", REGION)
+    await page.shows("no expiry; checks OK")
+
+
 # Delays each preview until the override is set, as a busy node may.
 LATE_PREVIEWS = """{
   const realFetch = fetch, {promise, resolve} = Promise.withResolvers();
@@ -217,6 +271,7 @@ LATE_PREVIEWS = """{
     fetch = async (address, options) => {
       if (!address.includes("/overrides")) return realFetch(address, options);
       if (!address.includes("dry_run")) return realFetch(address, options).finally(resolve);
+      window.isPreviewHeld = true;
       await promise;
       fetch = realFetch;
       const body = await (await realFetch(address, options)).json();
@@ -242,6 +297,7 @@ async def test_an_open_preview_learns_of_a_failing_region_and_keeps_its_warning(
     assert "us-east fails requests" in await page.section("preview-map")
     await page.browser.look(LATE_PREVIEWS)
     await type_into(page, "Reason", "a new kernel")
+    await page.until("window.isPreviewHeld")  # An earlier one may still have been under way.
     await submit(page)
     await page.shows("The override is active")
     await page.browser.look("latePreview")

@@ -233,7 +233,7 @@ function overrideItem(override) {
         {},
         `since ${timestamp(override.since_unix_s)}, `,
         expiry,
-        override.health && `; health checks: ${override.health}`,
+        override.health && `; ${override.health}`,
       ),
     ),
     override.action !== "pause" && link(endUrl(override), "End…", ".button"),

@@ -6,6 +6,7 @@ import {
   activeOverrides,
   dropdown,
   navigate,
+  notFound,
   overrideUrl,
   section,
   table,
@@ -111,15 +112,31 @@ function previewMap(preview) {
 const errorMessage = (error) => h("p", {}, icon("down"), ` ${error.message}.`);
 
 // Shows in `container` how many requests the target still gets, and a button to undo the override.
-// `change` is the response to the request that has set it.
-function showProgress(target, change, container, onUndone) {
+// `change` is the response to the request that has set it. Calls `onEnded` when it is gone.
+function showProgress({ target, action }, change, container, onEnded) {
   const regionName = target.split("@").at(-1);
   const currentRate = () => regions().find(({ name }) => name === regionName)?.requests_per_s;
   const initialRate = currentRate();
   const startedAt = performance.now();
   const status = h("p");
 
+  const isListed = () =>
+    state.cluster.overrides.some(
+      (override) => override.target === target && override.action.startsWith(action),
+    );
+  let wasListed = false;
+  const end = (text) => {
+    container.replaceChildren(h("p", {}, h("b", {}, text)));
+    onEnded();
+  };
+
   const updateStatus = () => {
+    if (!status.isConnected) return clearInterval(timer);
+    // It may expire, or somebody else may end it.
+    wasListed ||= isListed();
+    if (wasListed && !isListed() && !undoButton.disabled) {
+      return end("The override is no longer active.");
+    }
     const rate = currentRate();
     const after = ` after ${Math.round((performance.now() - startedAt) / 1000)} s `;
     if (initialRate && rate !== null) {
@@ -128,7 +145,6 @@ function showProgress(target, change, container, onUndone) {
     } else {
       status.replaceChildren(h("b", {}, "The override is active"), after);
     }
-    if (!status.isConnected) clearInterval(timer);
   };
   const timer = setInterval(updateStatus, 1000);
 
@@ -142,8 +158,7 @@ function showProgress(target, change, container, onUndone) {
       return;
     }
     await refreshCluster();
-    container.replaceChildren(h("p", {}, h("b", {}, "Undone.")));
-    onUndone();
+    end("Undone.");
   };
   const undoButton = h("button.button", { type: "button", onclick: undo }, "Undo");
 
@@ -152,7 +167,7 @@ function showProgress(target, change, container, onUndone) {
 }
 
 // The form
-// Another action or target is another URL, whose form begins with these values.
+// Another action or target is another URL, whose form takes the other values from this one.
 let carriedOver = null;
 
 // The controls that edit `form`. They call `onEdit` after each change.
@@ -168,9 +183,12 @@ function formControls(form, onEdit) {
       ...attributes,
       oninput: (event) => edit(key, event.target.value),
     });
-  const open = (action, target) => {
-    carriedOver = { duration: form.duration, reason: form.reason, percent: form.percent };
-    navigate(overrideUrl(action, target));
+  // The user may choose both before the next form has loaded.
+  const chosen = { action: form.action, target: form.target };
+  const open = (choice) => {
+    Object.assign(chosen, choice);
+    carriedOver = form;
+    navigate(overrideUrl(chosen.action, chosen.target));
   };
   const targets = new Set([
     ...state.cluster.regions.map((region) => region.name),
@@ -181,9 +199,9 @@ function formControls(form, onEdit) {
   return h(
     "p.sentence.big",
     {},
-    dropdown("Action", Object.entries(ACTIONS), form.action, (action) => open(action, form.target)),
+    dropdown("Action", Object.entries(ACTIONS), form.action, (action) => open({ action })),
     " ",
-    dropdown("Target", [...targets], form.target, (target) => open(form.action, target)),
+    dropdown("Target", [...targets], form.target, (target) => open({ target })),
     form.action === "weight" && [" to ", field("Weight in percent", "percent", weight), " %"],
     !isRemoval(form) && [
       " for ",
@@ -210,17 +228,17 @@ async function fetchPreview(form) {
 const previewInputs = (form) =>
   JSON.stringify([form, state.cluster.steering_version, state.cluster.overrides.length]);
 
-// #overrides/ACTION/TARGET
-async function render(action = "drain", encodedTarget = "") {
-  const form = {
-    action: Object.hasOwn(ACTIONS, action) ? action : "drain",
-    target: decodeURIComponent(encodedTarget) || state.cluster.regions[0]?.name || "",
-    duration: "2h",
-    reason: "",
-    percent: "50",
-    ...carriedOver,
-  };
+// #overrides/ACTION/TARGET, where the slashes of the target needn't be encoded.
+async function render(encodedAction = "", ...targetSegments) {
+  const action = decodeURIComponent(encodedAction) || "drain";
+  const target =
+    decodeURIComponent(targetSegments.join("/")) || state.cluster.regions[0]?.name || "";
+  const previous = carriedOver;
   carriedOver = null;
+  if (!Object.hasOwn(ACTIONS, action)) {
+    return notFound("action", action, Object.keys(ACTIONS), (one) => overrideUrl(one, target));
+  }
+  const form = { duration: "2h", reason: "", percent: "50", ...previous, action, target };
   const mayOperate = state.user.may_operate;
   const previewBox = h("div.effect");
   const mapBox = h("div");
@@ -279,9 +297,11 @@ async function render(action = "drain", encodedTarget = "") {
 
   const submit = async (event) => {
     event.preventDefault();
-    if (button.disabled) return;
+    // While the next form loads, this one's menus may already show another action or target.
+    if (button.disabled || button.closest("[aria-busy]")) return;
     isSubmitted = button.disabled = true;
     submissions += 1;
+    progress.replaceChildren(h("p", {}, `Waiting for ${state.cluster.node} to confirm…`));
     let change;
     try {
       change = await post("/overrides", requestBody(form));
@@ -297,13 +317,16 @@ async function render(action = "drain", encodedTarget = "") {
       progress.replaceChildren(h("p", {}, h("b", {}, "The override has ended.")));
       return;
     }
-    showProgress(form.target, change, progress, () => {
+    showProgress(form, change, progress, () => {
       warnings.replaceChildren();
       reopen();
     });
   };
 
   await updatePreview();
+  // The user may have gone on typing in the previous form.
+  Object.assign(form, previous, { action, target });
+  setTimeout(follow);
   previewBox.addEventListener("clusterupdate", follow);
   const previewSection = section(
     "preview",

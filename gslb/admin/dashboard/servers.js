@@ -58,8 +58,8 @@ function unknownRegions(reasons) {
 }
 
 // #servers/SEARCH
-async function render(encodedSearch = "") {
-  const search = decodeURIComponent(encodedSearch);
+async function render(...segments) {
+  const search = decodeURIComponent(segments.join("/"));
   const result = await get("/cluster/servers", { search });
   const field = h("input.field", {
     type: "search",
