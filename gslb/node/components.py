@@ -58,6 +58,7 @@ from gslb.control.overrides.drain_cost_api import DrainCosts
 from gslb.control.overrides.drain_progress import DrainProgress
 from gslb.control.overrides.drills.component import DrillControl
 from gslb.control.overrides.failback_monitor import FailbackMonitor
+from gslb.control.overrides.manual_failback import is_idle_standby
 from gslb.control.overrides.pauses.api import PauseApi
 from gslb.control.overrides.pauses.component import PauseControl
 from gslb.control.overrides.previews import OverridePreviews
@@ -344,7 +345,7 @@ class Components:
         self.serving = ServingMonitor(self.members, self.servers)
         self.capacity = CapacityMonitor(plans)
         self.spillover = SpilloverMonitor(
-            context, plans, publisher, self.regions, self.servers, self.members
+            context, plans, publisher, self.regions, self.servers, self.members, is_idle_standby
         )
         self.server_limits = ServerLimits(
             context, plans, self.members, self.spillover.passive_health

@@ -11,6 +11,7 @@ import logging
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 from itertools import islice
 
 from gslb.balancer.passive_health import ClusterEvidence, PassiveHealth
@@ -35,7 +36,7 @@ from gslb.control.problems.stays import (
 from gslb.health.passive.client_errors import DeliveredVotes
 from gslb.health.passive.spillover_controller import Phase
 from gslb.health.regions.region_reports import FRESH_S, POOLS, SERVED_PER_S, pool_reports
-from gslb.model import Plan, PoolSpillover, ServicePool, State, Status
+from gslb.model import Plan, PoolSpillover, Service, ServicePool, State, Status
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -52,6 +53,9 @@ log = logging.getLogger("gslb.control")
 class SpilloverMonitor(Component):
     """The evaluator calls `evaluate` for each new Status.
 
+    Args:
+        is_standby: Returns whether steering sends none of a service's clients to a region.
+
     Attributes:
         passive_health: The measurement. It stays empty at an edge.
         delivered: What the node has delivered itself, for the canary of a revision.
@@ -65,6 +69,7 @@ class SpilloverMonitor(Component):
         regions: RegionMonitor,
         servers: ServerMonitor,
         members: Members,
+        is_standby: Callable[[str, Status, Service], bool],
     ) -> None:
         self._context = context
         self._region = context.region
@@ -72,6 +77,7 @@ class SpilloverMonitor(Component):
         self._regions = regions
         self._servers = servers
         self._members = members
+        self._is_standby = is_standby
         self.passive_health = PassiveHealth()
         self.delivered = DeliveredVotes()
         self._pool_spillover: Mapping[ServicePool, PoolSpillover] = {}
@@ -110,7 +116,8 @@ class SpilloverMonitor(Component):
             reports = self._regions.health.pool_reports
             round_trips_s = self._regions.round_trips_s()
             saturated = self._servers.saturated_pools(status)
-            cluster = ClusterEvidence(status, reports, round_trips_s, rates, saturated)
+            is_standby = partial(self._is_standby, self._region, status)
+            cluster = ClusterEvidence(status, reports, round_trips_s, rates, saturated, is_standby)
             old = pool_reports(self._pool_spillover)
             self._pool_spillover = self.passive_health.update(cluster, now)
             slow_pools = self._servers.slow_pools()

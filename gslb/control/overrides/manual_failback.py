@@ -63,6 +63,7 @@ from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.fence import Fence
 from gslb.steering.policies.tiers import Tiers
 from gslb.steering.restrictions import fenced_groups, has_manual_failback
+from gslb.steering.traffic_weight import traffic_weight_of
 
 # After a time in which no region could serve, the clients stay where they were for this long.
 # Otherwise chance would decide which region is held after they have all restarted or failed together.
@@ -391,6 +392,14 @@ def standbys_of(service: Service, status: Status) -> frozenset[str]:
         if health.state in {State.DOWN, State.DRAINING} or not health.traffic_weight.weight.value:
             return frozenset()
     return service.region_names.difference(usual, held)
+
+
+def is_idle_standby(region: str, status: Status, service: Service) -> bool:
+    """Whether a region is a standby, and the regions that have the clients keep all of them."""
+    standbys = standbys_of(service, status)
+    active = service.region_names.difference(standbys, status.held.get(service.name, ()))
+    weights = (traffic_weight_of(service, name, status).in_dns for name in active)
+    return region in standbys and all(weight >= 1.0 for weight in weights)
 
 
 def _passed_over(

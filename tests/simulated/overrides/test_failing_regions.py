@@ -342,7 +342,11 @@ def test_without_spillover_the_page_also_has_the_command_that_moves_the_clients(
 
 @pytest.mark.parametrize(
     "service",
-    [{}, {"spillover": "off"}, {"steering": ["failover"], "failback": "manual"}],
+    [
+        {},
+        {"steering": ["failover"], "spillover": "off"},
+        {"steering": ["failover"], "failback": "manual"},
+    ],
     ids=["default", "no spillover", "manual failback"],
 )
 def test_monitors_that_ask_an_idle_standby_for_a_broken_url_refuse_nothing(new_cluster, service):
@@ -356,6 +360,35 @@ def test_monitors_that_ask_an_idle_standby_for_a_broken_url_refuse_nothing(new_c
     for _ in range(30):
         cluster.wait(3)
         assert may_drain(cluster)
+
+
+@pytest.mark.parametrize(
+    ("service", "weight"),
+    [
+        ({"spillover": "off"}, "auto"),
+        ({"failback": "manual"}, "auto"),
+        ({"spillover": "off", "steering": ["failover"]}, "30%"),
+    ],
+    ids=["no spillover", "manual failback", "a standby that gets clients"],
+)
+def test_the_clients_of_a_region_that_has_never_worked_are_no_scanners(
+    new_cluster, service, weight
+):
+    cluster = serve(new_cluster, homes=["dublin"], **service)
+    assert run(cluster, f"override weight dublin {weight}")[0] == 0
+    fail(cluster, "virginia")
+    start_crowds(cluster, Crowd("virginia", 4, from_s=0, networks=20))
+    cluster.wait(OUTAGE_S)
+    assert not may_drain(cluster)
+
+
+def test_a_few_offices_still_count_after_a_restart_in_the_outage(new_cluster):
+    cluster = serve(new_cluster, networks=3, outage={"min_networks": 2}, spillover="off")
+    fail(cluster, "virginia")
+    cluster.stop("virginia")
+    cluster.start("virginia")
+    cluster.wait(OUTAGE_S)
+    assert not may_drain(cluster)
 
 
 @pytest.mark.parametrize("fault", ["servers", "requests"])
