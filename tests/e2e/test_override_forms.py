@@ -133,7 +133,8 @@ async def test_each_action_and_its_undo_with_other_overrides_present(sandbox, pa
         replaced = [one for one in existing if one.startswith("weight") == (action == "weight")]
         assert re.findall(r"This replaces the override `(\S+)", text) == replaced, case
         await submit(page)
-        await page.shows("The override is active|still gets")
+        text = await page.shows("The override is active|still gets")
+        assert action != "up" or "still gets" not in text, "no client is meant to leave"
         assert actions(sandbox) == expected, case
         assert essentials(sandbox) != before, case
         await page.click("Undo")

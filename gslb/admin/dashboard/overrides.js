@@ -139,7 +139,7 @@ function showProgress({ target, action }, change, container, onEnded) {
     }
     const rate = currentRate();
     const after = ` after ${Math.round((performance.now() - startedAt) / 1000)} s `;
-    if (initialRate && rate !== null) {
+    if (initialRate && rate !== null && action !== "up") {
       const text = `${regionName} still gets ${count(rate)} of ${count(initialRate)} requests/s`;
       status.replaceChildren(h("b", {}, text), after, bar(rate / initialRate));
     } else {
