@@ -144,6 +144,7 @@ class PoolSpillover:
         destinations: Where the other networks are forwarded, by region. Empty if none are.
         is_full: The pool has no room for the clients of other regions; see health/passive/full_pool.py.
         is_failing: It has an outage that no single client can cause. Only the safety rules ask.
+        is_brief: It is failing, but that hasn't lasted for `outage.for`.
     """
 
     score: float = 0.0
@@ -157,3 +158,4 @@ class PoolSpillover:
     destinations: Mapping[str, Destination] = field(default_factory=dict)
     is_full: bool = False
     is_failing: bool = False
+    is_brief: bool = False

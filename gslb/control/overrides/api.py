@@ -61,7 +61,7 @@ class OverrideApi(Component):
         leaders: Callable[[], Mapping[str, Leadership]],
         remote_servers: Callable[[], Sequence[str] | None],
         server_tables: Callable[[str], Awaitable[Mapping[str, ServerRows]]],
-        failing: Callable[[], FailingServices],
+        failing: Callable[..., FailingServices],
     ) -> None:
         self._context = context
         self._plans = plans
@@ -173,7 +173,9 @@ class OverrideApi(Component):
             facts = replace(facts, overrides=servers.with_lost_pools(facts.overrides))
             proposed = servers.with_lost_pools(proposed)
         rules = safety_rules(self._plans.config)
-        return SafetyCheck(facts, proposed, rules, leaders, self._failing()).violation(new)
+        # A drill can end at any renewal, so it needn't fail for the errors of a deployment.
+        failing = self._failing(with_brief=not request.lease)
+        return SafetyCheck(facts, proposed, rules, leaders, failing).violation(new)
 
     def _risks(self, request: OverrideRequest, servers: ServerOutlook) -> RegionRisks:
         before, after = servers.predict(self._facts(), self._control.after(request).active)

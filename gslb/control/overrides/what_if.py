@@ -23,8 +23,13 @@ from gslb.control.overrides.safety import FailingServices, drained_spares
 from gslb.control.plans.component import Plans
 from gslb.control.problems.stays import FindSpares
 from gslb.control.traffic.models import TRAFFIC
-from gslb.health.regions.region_reports import mean_of_nodes, passive_health_factor, pool_reports
-from gslb.model import OverrideTarget, RegionStatus, Service, State, Status
+from gslb.health.regions.region_reports import (
+    PoolReport,
+    mean_of_nodes,
+    passive_health_factor,
+    pool_reports,
+)
+from gslb.model import OverrideTarget, PoolSpillover, RegionStatus, Service, State, Status
 from gslb.runtime.publisher import Publisher
 from gslb.steering.traffic_weight import WeightEvidence
 
@@ -74,11 +79,19 @@ class WhatIf:
             claims=self._claims.names,
         )
 
-    def failing(self) -> FailingServices:
-        """Return the services that are failing in each region that reports on its requests."""
+    def failing(self, *, with_brief: bool = True) -> FailingServices:
+        """Return the services that are failing in each region that reports on its requests.
+
+        Args:
+            with_brief: Whether failures count that haven't lasted for `outage.for`.
+        """
+
+        def counts(pool: PoolReport | PoolSpillover) -> bool:
+            return pool.is_failing and (with_brief or not pool.is_brief)
+
         health = self._regions.health
         failing = {
-            region: {name for name, rows in pools.items() if any(row.is_failing for row in rows)}
+            region: {name for name, rows in pools.items() if any(map(counts, rows))}
             for region, pools in health.pool_reports.items()
         }
         # The requests that a drained region forwards say nothing about its own servers.
@@ -88,9 +101,9 @@ class WhatIf:
         failing = {name: own for name, own in failing.items() if own or name not in idle}
         if (balancer := self._plans.plan.balancer) is not None:
             status = self._publisher.status
-            own = {
-                key.service for key, pool in status.pool_spillover.items() if pool.is_failing
-            } - {""}
+            own = {key.service for key, pool in status.pool_spillover.items() if counts(pool)} - {
+                ""
+            }
             # `facts` takes this region to be up, also without servers. Only its sole node knows that.
             is_alone = all(peer.region != balancer.region for peer in health.peers.values())
             if is_alone and not has_servers(balancer, status):

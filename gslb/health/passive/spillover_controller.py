@@ -212,6 +212,7 @@ class SpilloverController:
         is_failing: Whether it has an outage of at least `min_networks` networks, even one that
             hasn't lasted for `outage.for` yet, or clients are still away because of one. This moves
             nobody: it keeps operators from sending more clients here.
+        is_brief: It is failing, but that hasn't lasted for `outage.for`. A deployment may be the cause.
         trial_size: About how many client networks the last trial set out to forward.
         only_networks: Unless empty, only these networks are forwarded. They are the networks of a
             trial that needs no more, or the networks that fail in a small outage.
@@ -227,6 +228,7 @@ class SpilloverController:
         self.reason = ""
         self.is_outage = False
         self.is_failing = False
+        self.is_brief = False
         self.trial_size = 0
         self.only_networks: frozenset[int] = frozenset()
         self.cannot_forward = False
@@ -280,7 +282,7 @@ class SpilloverController:
         self._has_room_at = now
         self._outage = OutageDetector()
         self.cannot_forward = False
-        self.is_failing = False
+        self.is_failing = self.is_brief = False
         self._failing_at = -math.inf
         return True
 
@@ -317,15 +319,19 @@ class SpilloverController:
         rule = evidence.rule
         # The few requests that stay during a move are too few for an outage.
         is_fault = self.cause in {SpilloverCause.ERRORS, SpilloverCause.SLOW}
+        has_lasted = isinstance(finding, LargeOutage) or (
+            isinstance(finding, SmallOutage) and len(finding.clients) >= rule.min_networks
+        )
+        was_brief = self.is_brief or not self.is_failing
         if (
-            isinstance(finding, LargeOutage)
-            or (isinstance(finding, SmallOutage) and len(finding.clients) >= rule.min_networks)
+            has_lasted
             or (self.is_failing and self.phase is not Phase.KEEPING and is_fault)
             or self._outage.lacks_only_time(evidence.here, rule, now)
         ):
             self._failing_at = now
         # At a moderate error rate, single seconds look fine by chance.
         self.is_failing = now - self._failing_at <= FAILING_GAP_S
+        self.is_brief = self.is_failing and was_brief and not has_lasted
 
     def _must_ignore_refusals(self, evidence: PoolEvidence, now: float) -> bool:
         """Whether clients have left because of a fault, and the last ones here still fail.

@@ -56,6 +56,7 @@ class PoolReport(NamedTuple):
     is_outage: Annotated[bool, Strict()]
     is_full: Annotated[bool, Strict()]
     is_failing: Annotated[bool, Strict()] = False
+    is_brief: Annotated[bool, Strict()] = False
 
 
 # By region and service.
@@ -123,6 +124,7 @@ def pool_reports(weights: Mapping[ServicePool, PoolSpillover]) -> list[PoolRepor
             is_outage=own.is_outage and not own.only_networks,
             is_full=own.is_full,
             is_failing=own.is_failing,
+            is_brief=own.is_brief,
         )
         for key, own in weights.items()
         if key.service
@@ -178,6 +180,7 @@ def mean_of_nodes(
             is_outage=any(row.is_outage for _, row in rows),
             is_full=sum(share for share, row in rows if row.is_full) >= FULL_NODES_SHARE,
             is_failing=any(row.is_failing for _, row in rows),
+            is_brief={row.is_brief for _, row in rows if row.is_failing} == {True},
         )
         by_service.setdefault(key.service, []).append(mean)
     return by_service

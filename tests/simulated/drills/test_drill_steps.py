@@ -272,6 +272,16 @@ def test_a_standby_that_dies_fails_the_drill_but_hardly_any_request(cluster):
     assert failures(cluster) <= 3
 
 
+def test_the_errors_of_a_deployment_at_the_standby_do_not_end_the_lease(cluster):
+    start_with(cluster, users(8, "virginia"))
+    renewals = ({**FORWARD, "percent": 10, "sequence": number} for number in range(12))
+    later(1, setattr, cluster.servers[STANDBY], "error_share", 1)
+    later(6, setattr, cluster.servers[STANDBY], "error_share", 0)
+    for body in renewals:
+        assert cluster.api("/overrides", method="POST", body=body)["overrides"]
+        cluster.wait(1)
+
+
 def test_a_standby_that_fails_its_own_clients_first_fails_the_drill(cluster):
     start_with(cluster, users(1, networks=40), users(5, "virginia", networks=20))
     later(35, setattr, cluster.servers[STANDBY], "delay_s", 30)
