@@ -9,7 +9,7 @@ Import the types from here, not from the submodules.
 
 from __future__ import annotations
 
-from gslb.model.access import AccessRule, NetworkSet
+from gslb.model.access import AccessPolicy, AccessRule, NetworkSet
 from gslb.model.admin_access import AdminAccess, Operator, Scope
 from gslb.model.autoscaling import ScalingRule, Thresholds
 from gslb.model.balancing import (

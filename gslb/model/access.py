@@ -1,4 +1,4 @@
-"""Which clients may send requests, by their addresses."""
+"""Which clients may send requests: by their addresses, and by their certificates."""
 
 from __future__ import annotations
 
@@ -68,3 +68,23 @@ class AccessRule:
         if client.is_unspecified or client in self.deny:
             return False
         return self.allow is None or client in self.allow
+
+
+@dataclass(frozen=True, slots=True)
+class AccessPolicy:
+    """All that a route demands of a client.
+
+    Attributes:
+        networks: Where the client must be, or None for anywhere.
+        requires_certificate: Whether it must have presented a certificate to this node.
+    """
+
+    networks: AccessRule | None = None
+    requires_certificate: bool = False
+
+    @property
+    def is_open(self) -> bool:
+        return self == OPEN
+
+
+OPEN = AccessPolicy()

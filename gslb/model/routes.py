@@ -11,7 +11,7 @@ from typing import Annotated, Any, Literal
 from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import Strict, ValidatorFunctionWrapHandler, WrapValidator
 
-from gslb.model.access import AccessRule
+from gslb.model.access import OPEN, AccessPolicy
 from gslb.model.keys import Hint, NullIs, WrittenAs, doc, fitting
 from gslb.model.types import LongTime, Name, ShortTime
 from gslb.model.units import Size, SizeRange
@@ -270,10 +270,9 @@ class Route:
         action: What happens instead of sending the request to ``pool``.
         forward_host: The Host that servers get, or "" to keep the client's.
         limits: The names of the limits that its requests must pass.
-        access: The clients that may use it, or None for all.
+        access: The clients that may use it.
         body_bytes_max: The largest request body, or 0 for the limit of the pool.
         buffer: Whether bodies are buffered, or None to leave that to the pool.
-        requires_certificate: Whether the client must have presented a certificate to this node.
         region_retry: Whether spillover may copy its requests to a second region.
         rewrite_location: Whether the Location of a response is translated for the client.
     """
@@ -292,11 +291,10 @@ class Route:
     mirror: Mirror | None = None
     limits: tuple[str, ...] = ()
     compression: CompressionRule | None = None
-    access: AccessRule | None = None
+    access: AccessPolicy = OPEN
     timeouts: RouteTimeouts = RouteTimeouts()
     body_bytes_max: int = 0
     buffer: bool | None = None
-    requires_certificate: bool = False
     region_retry: bool = True
     rewrite_location: bool = True
 
@@ -313,7 +311,7 @@ class Route:
     @property
     def is_restricted(self) -> bool:
         """Whether it refuses some clients, or all."""
-        return self.access is not None or self.requires_certificate or self.refuses_all
+        return not self.access.is_open or self.refuses_all
 
     @property
     def path_label(self) -> str:
@@ -323,7 +321,7 @@ class Route:
     @property
     def stays_in_region(self) -> bool:
         """Whether it depends on the client's connection, which another region wouldn't have."""
-        return self.requires_certificate or bool(self.listener)
+        return self.access.requires_certificate or bool(self.listener)
 
     @property
     def conditional(self) -> bool:

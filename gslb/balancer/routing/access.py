@@ -98,14 +98,14 @@ class AccessControl:
 
         # Health checks are not exempt from this, because their signature can be replayed.
         for one in routes:
-            if one.requires_certificate:
+            if one.access.requires_certificate:
                 # Another listener may trust other authorities.
                 is_its_listener = one.listener in ("", request.listener)
                 if not (has_certificate and is_its_listener):
                     return AccessDenial("certificate_required", one)
 
         for owner in (None, *routes):
-            rule = self._for_all if owner is None else owner.access
+            rule = self._for_all if owner is None else owner.access.networks
             if rule is not None and not rule.permits(client):
                 is_exempt = is_signed_check(request, self._secrets)
                 return None if is_exempt else AccessDenial("forbidden", owner)

@@ -54,6 +54,6 @@ def may_deny_others(old: Balancer, new: Balancer) -> bool:
 
     def settings(route: Route) -> object:
         match = route.hosts, route.path, route.pattern, route.methods, route.conditions
-        return match, route.access, route.requires_certificate, route.refuses_all
+        return match, route.access, route.refuses_all
 
     return (old.access, *map(settings, old.routes)) != (new.access, *map(settings, new.routes))

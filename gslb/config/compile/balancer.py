@@ -141,11 +141,10 @@ def _compile_route(route: RouteSection, hosts: Sequence[str]) -> list[Route]:
         mirror=route.mirror,
         limits=route.limits,
         compression=route.compression,
-        access=access_rule(route.allow, route.deny),
+        access=route.access,
         timeouts=route.timeouts,
         body_bytes_max=route.body_bytes_max,
         buffer=route.buffer,
-        requires_certificate=route.requires_certificate,
         region_retry=route.region_retry,
         rewrite_location=route.rewrite_location,
     )

@@ -27,6 +27,7 @@ from gslb.config.schema.plugins import refusal_at, suggest
 from gslb.http.request_head import HOST, is_strict_target
 from gslb.http.variables import VARIABLES, ForgeableVariable, HeaderTemplate, UnknownVariable
 from gslb.model import (
+    AccessPolicy,
     AccessRule,
     CompressionRule,
     HeadEdits,
@@ -427,6 +428,10 @@ class RouteSection(Section):
     @property
     def requires_certificate(self) -> bool:
         return self.client_certificate == "required"
+
+    @property
+    def access(self) -> AccessPolicy:
+        return AccessPolicy(access_rule(self.allow, self.deny), self.requires_certificate)
 
     @property
     def pool_names(self) -> tuple[str, ...]:

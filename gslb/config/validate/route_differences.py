@@ -155,9 +155,9 @@ def _access_change(own: Route, theirs: Route) -> str | None:
         return None if theirs.is_restricted else _WEAKER
     if theirs.refuses_all:
         return _STRICTER
-    if own.requires_certificate != theirs.requires_certificate:
-        return _STRICTER if theirs.requires_certificate else _WEAKER
-    return _rule_change(own.access, theirs.access)
+    if own.access.requires_certificate != theirs.access.requires_certificate:
+        return _STRICTER if theirs.access.requires_certificate else _WEAKER
+    return _rule_change(own.access.networks, theirs.access.networks)
 
 
 def _rule_change(own: AccessRule | None, theirs: AccessRule | None) -> str | None:

@@ -109,6 +109,7 @@ from gslb.http.websocket import frames_end
 from gslb.kubernetes.documents import parse_document
 from gslb.kubernetes.protobuf_events import namespace_of
 from gslb.model import (
+    AccessPolicy,
     AccessRule,
     Balancer,
     CompressionRule,
@@ -147,7 +148,9 @@ COMPRESSION = Compression(CompressionRule(types=frozenset({"text/*"}), min_bytes
 EDITS = HeaderEdits(HeadEdits((("X-A", "b"),), (), ("X-Test",)))
 TEMPLATE = HeaderTemplate("{target} {header:X-Test} {cookie:session} {query:q}")
 LOG_LINES = AccessLines("json_extended")
-RESTRICTED = Route("web", path="/a/*", access=AccessRule(deny=NetworkSet.of(["0.0.0.0/0"])))
+RESTRICTED = Route(
+    "web", path="/a/*", access=AccessPolicy(AccessRule(deny=NetworkSet.of(["0.0.0.0/0"])))
+)
 ACCESS = AccessControl(Balancer("eu", (RESTRICTED,), {}), (b"secret",))
 REWRITE = RequestRewrite(
     TargetRewrite(Rewrite(regex="/(.*)", substitute=r"/v1/\1"), "/*"), "inside", EDITS

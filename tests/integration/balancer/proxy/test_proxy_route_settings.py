@@ -17,7 +17,7 @@ from gslb.config.load import load
 from gslb.errors import ConfigError
 from gslb.http import region_hop
 from gslb.http.listeners.http2_connection import Http2Connection
-from gslb.model import Route, State, Status, World
+from gslb.model import AccessPolicy, Route, State, Status, World
 from tests.integration.balancer.proxy.frontdoor_cluster import CLIENT, NAMES, WWW, abort, request
 from tests.support.clocks.async_wait import until
 from tests.support.http.http2_client import Http2Client, Reply
@@ -381,7 +381,10 @@ async def test_other_spellings_are_refused_through_the_front_door_too(cluster, o
 
 
 async def test_an_absolute_target_is_read_like_any_other(start, backend):
-    routes = Route("web", path="/admin", requires_certificate=True), Route("web")
+    routes = (
+        Route("web", path="/admin", access=AccessPolicy(requires_certificate=True)),
+        Route("web"),
+    )
     running = await start(plan_of(pool_of([await backend()]), routes=routes))
     for path in OTHER_SPELLINGS:
         sent = request("GET", "Connection: close", target=f"http://{WWW}{path}")

@@ -29,7 +29,7 @@ from gslb.cli.options import exit_on_signals
 from gslb.errors import HttpError
 from gslb.http.request import Request
 from gslb.http.request_head import is_target
-from gslb.model import AccessRule, Balancer, NetworkSet, Rewrite, Route
+from gslb.model import AccessPolicy, AccessRule, Balancer, NetworkSet, Rewrite, Route
 from tests.lab.interop.apps.application import DEBIAN_PYTHON
 from tests.support.clusters.default_cluster import program, wait_for_port
 from tests.support.clusters.sandbox import free_port
@@ -37,7 +37,7 @@ from tests.support.proxy.reference_proxies import nginx_at
 
 HERE = Path(__file__).parent
 HOST = "127.0.0.1"
-INTERNAL = AccessRule(NetworkSet.of(["10.0.0.0/8"]))
+INTERNAL = AccessPolicy(AccessRule(NetworkSet.of(["10.0.0.0/8"])))
 TOMCAT = "/usr/share/java/tomcat10-embed-core.jar"
 
 # These are inserted into a path, or replace one of its slashes.

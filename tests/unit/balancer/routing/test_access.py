@@ -8,11 +8,11 @@ from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.router import Router
 from gslb.http.probe_token import check_signature
 from gslb.http.request import Request
-from gslb.model import AccessRule, Balancer, NetworkSet, Route
+from gslb.model import AccessPolicy, AccessRule, Balancer, NetworkSet, Route
 
 INSIDE = "10.0.0.1"
 OUTSIDE = "192.0.2.1"
-INTERNAL = AccessRule(NetworkSet.of(["10.0.0.0/8"]))
+INTERNAL = AccessPolicy(AccessRule(NetworkSet.of(["10.0.0.0/8"])))
 HOSTS = ("a.test",)
 ROUTES = (
     Route("web", HOSTS, "/admin/Public/*"),

@@ -21,7 +21,16 @@ from gslb.balancer.proxy.regions.destinations import (
 )
 from gslb.balancer.proxy.regions.facts import KnownRegions, RequestFacts, RequestSite
 from gslb.balancer.sessions.session import Session
-from gslb.model import Address, Leadership, PoolSpillover, RegionStatus, Route, ServicePool, State
+from gslb.model import (
+    AccessPolicy,
+    Address,
+    Leadership,
+    PoolSpillover,
+    RegionStatus,
+    Route,
+    ServicePool,
+    State,
+)
 from tests.unit.balancer.proxy.regions.known_regions import (
     ANYONE,
     APP,
@@ -62,7 +71,7 @@ def requests(service):
         RequestSite(service, service, public_name=service),
         RequestSite(service, service, public_name=service, changes_route=True),
     )
-    routes = Route(), Route(requires_certificate=True)
+    routes = Route(), Route(access=AccessPolicy(requires_certificate=True))
     return [RequestFacts(service, *facts) for facts in product(sites, routes, BOTH, BOTH)]
 
 

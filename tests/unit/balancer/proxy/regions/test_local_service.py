@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.balancer.proxy.regions.local_service import is_last_resort, must_leave
-from gslb.model import Route, State
+from gslb.model import AccessPolicy, Route, State
 from tests.unit.balancer.proxy.regions.known_regions import (
     ANYONE,
     APP,
@@ -18,7 +18,7 @@ def test_a_held_region_serves_only_other_services_and_local_routes_of_other_host
     regions = known(plan, held={WWW: ("here",)}, session_share=0.0)
     assert must_leave(request_for(WWW), ANYONE, regions)
     assert not must_leave(request_for(APP), ANYONE, regions)
-    local = Route(requires_certificate=True)
+    local = Route(access=AccessPolicy(requires_certificate=True))
     assert must_leave(request_for(WWW, route=local), ANYONE, regions)
     assert not must_leave(request_for(WWW, route=local)._replace(host="admin"), ANYONE, regions)
 
