@@ -38,6 +38,7 @@ from gslb.model.balancing import (
 )
 from gslb.model.breakers import BreakerPhase, BreakerRule, BreakerState, SlowStart
 from gslb.model.builtin_limits import BuiltinLimit
+from gslb.model.cors import CorsRule
 from gslb.model.forwarding import Forwarding, FrontDoorMode
 from gslb.model.hooks import Hook
 from gslb.model.identifiers import NodeId, OverrideTarget, ServerKey, service_key

@@ -17,7 +17,15 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field, GetCoreSchemaHandler
+from pydantic import (
+    AfterValidator,
+    BaseModel,
+    ConfigDict,
+    Field,
+    GetCoreSchemaHandler,
+    ValidatorFunctionWrapHandler,
+    WrapValidator,
+)
 from pydantic.fields import FieldInfo
 from pydantic_core import CoreSchema, PydanticCustomError, PydanticKnownError, core_schema
 
@@ -53,6 +61,15 @@ def fitting(matches: Callable[[str], object], complaint: str, remedy: str) -> Af
         return text
 
     return AfterValidator(check)
+
+
+def or_keyword(keyword: str, meaning: object) -> WrapValidator:
+    """Create a validator that also accepts a keyword, such as `none`, and gives it this value."""
+
+    def validate(value: Any, handler: ValidatorFunctionWrapHandler) -> Any:
+        return meaning if value == keyword else handler(value)
+
+    return WrapValidator(validate)
 
 
 # Mappings

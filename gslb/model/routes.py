@@ -6,13 +6,14 @@ import math
 import re
 from dataclasses import dataclass, fields
 from enum import IntEnum, auto
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 from annotated_types import Ge, Le, MaxLen, MinLen
-from pydantic import Strict, ValidatorFunctionWrapHandler, WrapValidator
+from pydantic import Strict
 
 from gslb.model.access import OPEN, AccessPolicy
-from gslb.model.keys import Hint, NullIs, WrittenAs, doc, fitting
+from gslb.model.cors import CorsRule
+from gslb.model.keys import Hint, NullIs, WrittenAs, doc, fitting, or_keyword
 from gslb.model.types import LongTime, Name, ShortTime
 from gslb.model.units import Size, SizeRange
 
@@ -47,20 +48,11 @@ MediaType = Annotated[
 ]
 
 
-def or_unlimited(unlimited: float) -> WrapValidator:
-    """Create a validator that also accepts the keyword `unlimited`, which has this value."""
-
-    def validate(value: Any, handler: ValidatorFunctionWrapHandler) -> Any:
-        return unlimited if value == "unlimited" else handler(value)
-
-    return WrapValidator(validate)
-
-
 # The value of `max_body_size`. It is 0 if the key is omitted.
 BodySize = Annotated[
     Size,
     SizeRange("1KiB", "1024GiB"),
-    or_unlimited(UNLIMITED_BYTES),
+    or_keyword("unlimited", UNLIMITED_BYTES),
     NullIs(0),
     WrittenAs(Size, Literal["unlimited"]),
     Hint("size, 1KiB to 1024GiB, or `unlimited`"),
@@ -97,7 +89,7 @@ class RouteTimeouts:
     ] = 0.0
     total_s: Annotated[
         LongTime,
-        or_unlimited(math.inf),
+        or_keyword("unlimited", math.inf),
         NullIs(0.0),
         WrittenAs(LongTime, Literal["unlimited"]),
         Hint("duration, 10ms to 1d, or `unlimited`"),
@@ -146,8 +138,9 @@ class Redirect:
     """Redirects the client.
 
     Attributes:
-        to: The location, which may contain ``{scheme}``, ``{host}``, ``{path}`` and ``{query}``. If
-            it starts with ``/``, scheme and host stay the same.
+        to: The location, which may contain ``{scheme}``, ``{host}``, ``{path}``, ``{query}``, and
+            ``{1}`` to ``{9}`` for the groups of the route's pattern. If it starts with ``/``, scheme
+            and host stay the same.
         prefix: Replaces the matched path prefix in ``{path}``. None keeps the path.
     """
 
@@ -197,12 +190,14 @@ class Rewrite:
 class HeadEdits:
     """Header fields to set (replacing existing ones), to add, and to remove.
 
-    The values are templates: see http/variables.py.
+    The values are templates: see http/variables.py. With `only_on_success`, responses other than
+    2xx and 304 stay as they are.
     """
 
     set: tuple[tuple[str, str], ...] = ()
     add: tuple[tuple[str, str], ...] = ()
     remove: tuple[str, ...] = ()
+    only_on_success: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -275,6 +270,7 @@ class Route:
         buffer: Whether bodies are buffered, or None to leave that to the pool.
         region_retry: Whether spillover may copy its requests to a second region.
         rewrite_location: Whether the Location of a response is translated for the client.
+        error_pages: The pages that replace those of the balancer, each with its status.
     """
 
     pool: str = ""
@@ -297,6 +293,8 @@ class Route:
     buffer: bool | None = None
     region_retry: bool = True
     rewrite_location: bool = True
+    cors: CorsRule | None = None
+    error_pages: tuple[tuple[int, ErrorPage], ...] = ()
 
     @property
     def listener(self) -> str:

@@ -116,26 +116,6 @@ def test_a_tenth_of_the_users_get_the_new_version_and_keep_it(small, start):
         assert send(small, "/", Cookie=cookie).text == visit.text
 
 
-def test_cors_allows_only_the_listed_origins(small, start):
-    start("CORS for several origins")
-    for origin, is_allowed in {
-        "https://shop.example.com": True,
-        "https://admin.example.com": True,
-        "http://shop.example.com": False,
-        "https://shop.example.com.example.org": False,
-        "null": False,
-    }.items():
-        headers = {"Origin": origin, "Access-Control-Request-Method": "PUT"}
-        preflight = send(small, "/", "OPTIONS", **headers)
-        actual = send(small, "/", "PUT", Origin=origin)
-        assert send(small, "/admin/users", Origin=origin).status == 403
-        assert ("PUT" in preflight.getheader("Access-Control-Allow-Methods", "")) is is_allowed
-        assert (actual.text, actual.getheader("Vary")) == ("web /", "Cookie, Origin")
-        for response in (preflight, actual):
-            allowed = response.getheader("Access-Control-Allow-Origin")
-            assert allowed == (origin if is_allowed else None)
-
-
 def test_an_application_is_served_below_a_path(small, start):
     start("An application below a path")
     redirects = {"/app": "/app/", "/app?a=b": "/app/?a=b", "/app/private": "/app/login"}
@@ -202,7 +182,7 @@ def test_only_operators_get_past_the_maintenance_page(small, start):
 
 @pytest.mark.needs("curl")
 def test_a_server_gets_its_own_health_check(small, start):
-    start("CORS for several origins")
+    start("Blocking an address")
     command = block(
         (ROOT / "docs/howto/servers.md").read_text(), "Settings of a single server", "sh"
     )

@@ -218,8 +218,12 @@ class ResponseWriter:
         self, answer: FixedResponse, request: Request, scheme: bytes, request_id: bytes
     ) -> bytes:
         """Build the redirect or the fixed response of a route."""
-        fields = b"Date: %b\r\nX-Request-Id: %b\r\n" % (self.runtime.date, request_id)
-        return answer.reply(request, scheme, fields + self.ending)
+        return answer.reply(request, scheme, self.own_head(b"", request_id))
+
+    def own_head(self, start: bytes, request_id: bytes) -> bytes:
+        """Complete the first lines of a head with the fields that all routes' own responses have."""
+        date = self.runtime.date
+        return b"%bDate: %b\r\nX-Request-Id: %b\r\n%b" % (start, date, request_id, self.ending)
 
     def redirect(self, start: bytes) -> bytes:
         """Build a redirect to another region. `start` is its status line and first fields."""

@@ -6,8 +6,9 @@ RequestHandler carries out their verdict.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from http import HTTPStatus
 from typing import cast
 
 from gslb.balancer.proxy.bodies.body_limit import BodyLimit
@@ -33,6 +34,7 @@ from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.streams import admit_stream, notice_event_stream
 from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.actions import compile_actions
+from gslb.balancer.routing.cors import Cors, announced_request
 from gslb.balancer.routing.fixed_response import FixedResponse
 from gslb.balancer.routing.location import (
     LocationRewrite,
@@ -45,7 +47,7 @@ from gslb.balancer.routing.request_limits import RequestLimits, request_limits
 from gslb.balancer.routing.rewrite import (
     HeaderEdits,
     RequestRewrite,
-    combined_edits,
+    is_success,
     own_response_edits,
 )
 from gslb.balancer.routing.router import Router
@@ -104,7 +106,7 @@ class Rules:
         if route is None:
             return self._no_route
         if route.is_conditional:
-            return self._router.choose(exchange) or self._unmatched
+            return self._choose(exchange) or self._unmatched
         return route
 
     def serves_self_report(self, exchange: HttpExchange) -> bool:
@@ -140,6 +142,9 @@ class Rules:
             for index, route in enumerate(balancer.routes)
         ]
         self._router = Router(balancer.routes, routes)
+        self._choose: Callable[[HttpExchange], CompiledRoute | None] = self._router.choose
+        if any(route.cors for route in routes):
+            self._choose = partial(_choose_for_cors, self._router)
         self._failover.routes_compiled(self._router)
 
         # If only the conditions of a route rule a request out, it may still leave in a drain.
@@ -167,8 +172,10 @@ class Rules:
             # A session in another region may belong to a pool that has no weight here.
             pools += [self.pools[name] for name in route.actions.split.unweighted]
         if config.response_fields is not None:
-            edits = combined_edits(runtime.balancer.response_fields, config.response_fields)
-            route.error_edits = own_response_edits(edits)
+            for_all = runtime.balancer.response_fields
+            route.error_edits = own_response_edits(for_all, config.response_fields)
+        if config.cors is not None:
+            route.cors = Cors(config.cors)
         if config.compression is not None:
             route.compression = Compression(config.compression)
         retries_by_status = any(pool.state.pool.retries.statuses for pool in pools)
@@ -207,6 +214,9 @@ class Rules:
             yield _verify_client
         if self._access is not None:
             yield partial(_check_access, self._access)
+        # Browsers send a preflight without credentials, so it must not need a login.
+        if config.cors is not None:
+            yield partial(_answer_preflight, self.own_edits)
         limits = request_limits(self._runtime.balancer, config)
         if limits.body_bytes_max:
             yield partial(_limit_body, limits)
@@ -272,7 +282,9 @@ class Rules:
         if self._runtime.balancer.service_names.by_host:
             yield _translate_service_name
         if actions is not None and actions.response is not None:
-            yield _edit_step(actions.response)
+            yield _edit_step(actions.response, actions.other_response)
+        if route.cors is not None:
+            yield route.cors.apply
         # The cookie comes last, because it depends on the final Cache-Control.
         if _has_sessions(pools):
             yield self._sticky.add_cookie
@@ -327,6 +339,13 @@ def _has_sessions(pools: Iterable[ProxyPool]) -> bool:
     return any(pool.stickiness is not None for pool in pools)
 
 
+def _choose_for_cors(router: Router[CompiledRoute], exchange: HttpExchange) -> CompiledRoute | None:
+    """Choose a route. A preflight gets that of the request which it announces, if that has `cors`."""
+    announced = announced_request(exchange)
+    route = None if announced is None else router.choose(announced)
+    return route if route is not None and route.cors else router.choose(exchange)
+
+
 # The other steps of a request, in their order
 
 
@@ -355,6 +374,14 @@ def _check_access(access: AccessControl, exchange: HttpExchange) -> Refusal | No
     if denial.route is not None and denial.route is not route:
         exchange.request.runtime.limit_log.refused_by(denial.route, exchange.path, exchange.address)
     return Refusal.of(denial.reason)
+
+
+def _answer_preflight(edits: HeaderEdits | None, exchange: HttpExchange) -> OwnResponse | None:
+    cors = exchange.route.cors
+    if cors is None or (announced := announced_request(exchange)) is None:
+        return None
+    build = partial(exchange.connection.writer.own_head, cors.preflight_start(announced))
+    return OwnResponse(HTTPStatus.NO_CONTENT, "route", build, edits)
 
 
 def _limit_body(limits: RequestLimits, exchange: HttpExchange) -> None:
@@ -444,8 +471,19 @@ def _translate_service_name(exchange: HttpExchange, head: bytes) -> bytes:
     return head
 
 
-def _edit_step(edits: HeaderEdits) -> ResponseStep:
+def _edit_step(on_success: HeaderEdits, otherwise: HeaderEdits | None) -> ResponseStep:
     """Return the step for the `response_headers` of the balancer and of the route."""
-    if edits.has_variables:
-        return lambda exchange, head: edits.apply(head, exchange.variables())
-    return lambda _, head: edits.apply(head)
+    if otherwise is not on_success:
+        return partial(_edit_by_status, on_success, otherwise)
+    if on_success.has_variables:
+        return lambda exchange, head: on_success.apply(head, exchange.variables())
+    return lambda _, head: on_success.apply(head)
+
+
+def _edit_by_status(
+    on_success: HeaderEdits, otherwise: HeaderEdits | None, exchange: HttpExchange, head: bytes
+) -> bytes:
+    edits = on_success if is_success(int(head[_STATUS_CLASS : _STATUS_CLASS + 3])) else otherwise
+    if edits is None:
+        return head
+    return edits.apply(head, exchange.variables() if edits.has_variables else None)

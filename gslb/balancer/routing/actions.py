@@ -8,7 +8,13 @@ from __future__ import annotations
 
 from gslb.balancer.routing.fixed_response import FixedResponse
 from gslb.balancer.routing.location import LocationRewrite
-from gslb.balancer.routing.rewrite import HeaderEdits, RequestRewrite, TargetRewrite, combined_edits
+from gslb.balancer.routing.rewrite import (
+    HeaderEdits,
+    RequestRewrite,
+    TargetRewrite,
+    combined_edits,
+    for_any_status,
+)
 from gslb.balancer.routing.split import PercentSampler, TrafficSplitter
 from gslb.model import HeadEdits, Route, Split
 
@@ -25,7 +31,8 @@ class RouteActions:
         answer: The redirect or fixed response that is sent instead of using a pool.
         request: Changes the request before it is forwarded.
         location: Corrects the Location of the response.
-        response: Changes the headers of the response.
+        response: Changes the headers of a successful response.
+        other_response: Changes those of any other. Without `when: success`, it is `response`.
         mirror: Selects the requests that are copied to the pool named `mirror_pool`.
 
     Raises:
@@ -37,6 +44,7 @@ class RouteActions:
         "location",
         "mirror",
         "mirror_pool",
+        "other_response",
         "request",
         "response",
         "split",
@@ -47,15 +55,18 @@ class RouteActions:
         self.split = TrafficSplitter(action) if isinstance(action, Split) else None
         self.answer: FixedResponse | None = None
         if action is not None and not isinstance(action, Split):
-            self.answer = FixedResponse(action, route.path, for_all)
+            self.answer = FixedResponse(action, route.path, for_all, route.pattern)
         target = TargetRewrite(route.rewrite, route.path) if route.rewrite is not None else None
         edits = HeaderEdits(route.request_fields) if route.request_fields is not None else None
         is_changed = target is not None or edits is not None or route.forward_host
         self.request = RequestRewrite(target, route.forward_host, edits) if is_changed else None
         prefix = route.rewrite.prefix if route.rewrite is not None else None
         self.location = LocationRewrite(route.path, prefix) if prefix is not None else None
-        response_fields = combined_edits(for_all, route.response_fields)
-        self.response = HeaderEdits(response_fields) if response_fields is not None else None
+        on_success = combined_edits(for_all, route.response_fields)
+        otherwise = combined_edits(for_any_status(for_all), for_any_status(route.response_fields))
+        self.response = self.other_response = HeaderEdits(on_success) if on_success else None
+        if otherwise != on_success:
+            self.other_response = HeaderEdits(otherwise) if otherwise else None
         self.mirror = PercentSampler(route.mirror.percent) if route.mirror is not None else None
         self.mirror_pool = route.mirror.pool if route.mirror is not None else ""
 

@@ -3,21 +3,31 @@ r"""Redirects and fixed responses, which a route sends without a server.
 There are no open redirects. The host is either configured, or that of the request if the route
 lists its hosts (validation checks this). A location without a host always begins with exactly one
 slash, because clients read `//other.example/` and `/\other.example/` as another host (RFC 3986
-§4.2; WHATWG URL).
+§4.2; WHATWG URL). Likewise, a slash always separates the host from a group of the route's pattern,
+which could otherwise be `.other.example` or `@other.example`.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from http import HTTPStatus
+from typing import Any
+from urllib.parse import quote
 
+from gslb.balancer.routing.normal_path import normal_path
+from gslb.balancer.routing.path_readings import has_parent_segment
 from gslb.balancer.routing.rewrite import (
     DESCRIBING,
     HeaderEdits,
     combined_edits,
+    for_any_status,
+    is_success,
+    match_path,
     replaced_prefix,
     without_fields,
 )
+from gslb.common.patterns import compile_pattern
 from gslb.http.request import Request, host_name
 from gslb.http.request_head import HOST, is_strict_target
 from gslb.model import HeadEdits, Redirect, Respond
@@ -27,18 +37,26 @@ _NO_LENGTH = frozenset({204, 304})
 BODY_BYTES_MAX = 65_536
 _PLACEHOLDER = re.compile(r"\{(\w*)\}")
 _match_location = re.compile(
-    r"(?:(https?|\{scheme\})://(\{host\}|[^/?{}]*?)(:[0-9]{1,5})?(?=[/?]|\{path\}|\Z))?(.*)"
+    r"(?:(https?|\{scheme\})://(\{host\}|[^/?{}]*?)(:[0-9]{1,5})?(?=[/?]|\{(?:path|\d)\}|\Z))?(.*)"
 ).fullmatch
+_GROUPS = frozenset("123456789")
+_starts_with_path = re.compile(r"/|\{(?:path|\d)\}").match
+# What a group may contain unescaped (RFC 3986 §3.3). In a query, it must not add a parameter.
+_SAFE_IN_QUERY = "%/:@!$'()*,"
+_SAFE_IN_PATH = _SAFE_IN_QUERY + "&+;="
 
 
 class RedirectLocation:
     """The location of a redirect: a template that is parsed once.
 
+    Attributes:
+        groups: The number of the highest group that it uses, or 0.
+
     Raises:
         ValueError: The template is invalid. The message is meant for the user.
     """
 
-    __slots__ = ("_keeps_port", "_pieces", "absolute")
+    __slots__ = ("_keeps_port", "_pieces", "absolute", "groups")
 
     def __init__(self, to: str) -> None:
         match = _match_location(to)
@@ -49,24 +67,21 @@ class RedirectLocation:
                 f"{to!r} names no host: write https://www.example.com{{path}}, "
                 "or {host} in its place"
             )
-        if rest[:1] not in ("", "/", "?") and not rest.startswith("{path}"):
-            raise ValueError(
-                f"{to!r} is not a valid location: start it with https://, http:// or /"
-            )
-        if not self.absolute and rest[:1] not in ("/", "{"):
+        if not self.absolute and not _starts_with_path(rest):
             raise ValueError(
                 f"{to!r} is not a valid location: start it with https://, http:// or /"
             )
         start = f"{scheme}://{host}{port or ''}" if self.absolute else ""
         self._keeps_port = scheme == "{scheme}" and port is None
         self._pieces = tuple(_PLACEHOLDER.split(start + rest))  # literal, name, literal, …
-        unknown = set(self._pieces[1::2]) - {"scheme", "host", "path", "query"}
+        self.groups = max(map(int, _GROUPS.intersection(self._pieces[1::2])), default=0)
+        unknown = set(self._pieces[1::2]) - {"scheme", "host", "path", "query"} - _GROUPS
         misplaced = {"scheme", "host"} & set(_PLACEHOLDER.split(rest)[1::2])
         if unknown or misplaced:
             name = min(unknown or misplaced)
             raise ValueError(
                 f"{{{name}}} is not allowed there: "
-                "use {scheme}://{host}, {path} and {query}"
+                "use {scheme}://{host}, {path}, {query} and {1} to {9}"
             )
         if not is_strict_target("".join(self._pieces[::2]).encode("utf-8")):
             raise ValueError(f"{to!r} has characters that are invalid in a URL")
@@ -76,7 +91,9 @@ class RedirectLocation:
         """Whether the location uses the host of the request."""
         return "host" in self._pieces[1::2]
 
-    def of(self, scheme: str, authority: str, path: str, query: str) -> bytes:
+    def of(
+        self, scheme: str, authority: str, path: str, query: str, groups: Sequence[str] = ()
+    ) -> bytes:
         """Return the value of the Location header.
 
         The arguments come from a valid request, so they contain no line break. `authority` is the
@@ -90,6 +107,9 @@ class RedirectLocation:
         }
         location = ""
         for index, piece in enumerate(self._pieces):
+            if index % 2 and piece in _GROUPS:
+                location += self._group_after(location, groups[int(piece) - 1])
+                continue
             value = piece if index % 2 == 0 else values[piece]
             if index % 2 and piece == "query" and not value and location[-1:] in ("?", "&"):
                 location = location[:-1]
@@ -97,6 +117,14 @@ class RedirectLocation:
         if not self.absolute:
             location = "/" + location.lstrip("/\\")
         return location.encode("latin-1")
+
+    def _group_after(self, start: str, group: str) -> str:
+        """Return the text for a group that follows this start of the location."""
+        if "?" in start:
+            return quote(group, _SAFE_IN_QUERY)
+        if self.absolute and start.count("/") == len("//"):
+            group = "/" + group.removeprefix("/")
+        return quote(group, _SAFE_IN_PATH)
 
 
 class FixedResponse:
@@ -106,25 +134,43 @@ class FixedResponse:
         action: The redirect or the response.
         route_path: The path of the route. It is a prefix if the redirect replaces the prefix.
         for_all: The changes to the responses of all routes.
+        pattern: The regular expression of the route, if it has one.
 
     Attributes:
         edits: What has to be applied to the result of `reply`.
     """
 
-    __slots__ = ("_body", "_head_start", "_location", "_prefix", "_route_prefix", "edits", "status")
+    __slots__ = (
+        "_body",
+        "_head_start",
+        "_location",
+        "_pattern",
+        "_prefix",
+        "_route_prefix",
+        "edits",
+        "status",
+    )
 
     def __init__(
-        self, action: Redirect | Respond, route_path: str, for_all: HeadEdits | None = None
+        self,
+        action: Redirect | Respond,
+        route_path: str,
+        for_all: HeadEdits | None = None,
+        pattern: str = "",
     ) -> None:
+        if not is_success(action.status):
+            for_all = for_any_status(for_all)
         edits = without_fields(for_all, DESCRIBING) if for_all is not None else None
         self.status = action.status
         self._location: RedirectLocation | None = None
+        self._pattern: Any = None
         self._prefix: str | None = None
         self._route_prefix = route_path.removesuffix("*")
         self._body = b""
         lines = [f"HTTP/1.1 {self.status} {_reason_phrase(self.status)}"]
         if isinstance(action, Redirect):
             self._location = RedirectLocation(action.to)
+            self._pattern = compile_pattern(pattern) if self._location.groups else None
             self._prefix = action.prefix
             lines.append("Content-Length: 0")
         else:
@@ -148,14 +194,23 @@ class FixedResponse:
             path, _, query = request.target.decode("latin-1").partition("?")
             if path[:1] != "/":
                 path = "/"  # `OPTIONS *`
+            groups = () if self._pattern is None else self._groups_of(path)
             if self._prefix is not None:
                 path = replaced_prefix(path, self._route_prefix, self._prefix)
             location = b"Location: %b\r\n" % self._location.of(
-                scheme.decode(), request.host, path, query
+                scheme.decode(), request.host, path, query, groups
             )
         return b"".join(
             (self._head_start, location, end, b"" if request.method == b"HEAD" else self._body)
         )
+
+    def _groups_of(self, path: str) -> list[str]:
+        """Return the groups of the route's pattern. With `..`, one could leave the target's path."""
+        path, match = match_path(
+            self._pattern, normal_path(path) if has_parent_segment(path) else path
+        )
+        numbers = range(1, self._pattern.groups + 1)
+        return [path[slice(*match.span(number))] if match else "" for number in numbers]
 
 
 def _reason_phrase(status: int) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection
+from typing import Any
 
 from gslb.balancer.routing.normal_path import normal_path
 from gslb.balancer.routing.path_readings import has_parent_segment
@@ -148,6 +149,16 @@ def without_fields(edits: HeadEdits, names: Collection[str]) -> HeadEdits:
     )
 
 
+def is_success(status: int) -> bool:
+    """Whether `when: success` applies. A 304 must have the fields of its 200 (RFC 9110 §15.4.5)."""
+    return 200 <= status < 300 or status == 304
+
+
+def for_any_status(edits: HeadEdits | None) -> HeadEdits | None:
+    """Return the edits, unless they are only for successes."""
+    return None if edits is None or edits.only_on_success else edits
+
+
 def combined_edits(for_all: HeadEdits | None, own: HeadEdits | None) -> HeadEdits | None:
     """Return the edits for all routes, followed by those of one route."""
     if for_all is None or own is None:
@@ -156,11 +167,14 @@ def combined_edits(for_all: HeadEdits | None, own: HeadEdits | None) -> HeadEdit
     return HeadEdits(first.set + own.set, first.add + own.add, first.remove + own.remove)
 
 
-def own_response_edits(edits: HeadEdits | None) -> HeaderEdits | None:
+def own_response_edits(
+    for_all: HeadEdits | None, own: HeadEdits | None = None
+) -> HeaderEdits | None:
     """Compile the edits for gslb's errors, and for its redirects to a region or to HTTPS.
 
     They can't make these responses cacheable, because a cache would keep an outage alive.
     """
+    edits = combined_edits(for_any_status(for_all), for_any_status(own))
     if edits is None:
         return None
     return HeaderEdits(without_fields(edits, _KEPT_IN_ERRORS))
@@ -197,6 +211,19 @@ def parse_substitute(text: str, groups: int) -> tuple[str | int, ...]:
     if "\\" in "".join(part for part in parts if isinstance(part, str)):
         raise ValueError("a backslash needs the number of a group after it")
     return tuple(parts)
+
+
+def match_path(pattern: Any, path: str) -> tuple[str, Any]:
+    """Match a path as it was sent, so that groups keep their escapes, or else its normal form.
+
+    Returns:
+        The form that was used, and re2's match or None.
+    """
+    match = pattern.fullmatch(path.encode("ascii"))
+    if match is None:
+        path = normal_path(path)
+        match = pattern.fullmatch(path.encode())
+    return path, match
 
 
 class TargetRewrite:
@@ -264,11 +291,7 @@ class TargetRewrite:
         if self._normalize:
             return normal_path(path)
         assert self._pattern is not None
-        matched = path
-        match = self._pattern.fullmatch(path.encode("ascii"))
-        if match is None:
-            matched = normal_path(path)
-            match = self._pattern.fullmatch(matched.encode())
+        matched, match = match_path(self._pattern, path)
         if match is None:
             return path
         new_path = ""

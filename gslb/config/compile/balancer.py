@@ -147,6 +147,8 @@ def _compile_route(route: RouteSection, hosts: Sequence[str]) -> list[Route]:
         buffer=route.buffer,
         region_retry=route.region_retry,
         rewrite_location=route.rewrite_location,
+        cors=None if route.cors is None else route.cors.rule(),
+        error_pages=tuple((int(status), page) for status, page in route.error_pages.items()),
     )
     return [
         replace(for_any_path, pattern=path.text)

@@ -18,7 +18,7 @@ POINTERS = {
     "fastcgi fastcgi_pass php_fastcgi uwsgi_pass scgi_pass lua": (
         f"gslb has no FastCGI or scripts: {_OTHERS}"
     ),
-    "cors": "use `response_headers`: see docs/howto/recipes.md#cors-for-several-origins",
+    "cors": "write `cors` in a route: see docs/reference/routing.md#cors",
     "upstream upstreams backend backends proxy_pass reverse_proxy use_backend default_backend": (
         "list the `servers` in `balancer.pools`, and name that `pool` in a route"
     ),

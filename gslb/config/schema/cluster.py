@@ -21,7 +21,7 @@ from gslb.config.schema.listeners import (
 )
 from gslb.config.schema.match import HostPattern
 from gslb.config.schema.region import CorrectionSection
-from gslb.config.schema.routes import ResponseHeaders
+from gslb.config.schema.routes import OwnResponseHeaders
 from gslb.config.schema.services import (
     Contact,
     Owner,
@@ -35,9 +35,9 @@ from gslb.health.overrides import SafetyRule
 from gslb.health.regions.probe_options import ProbeOptions
 from gslb.model import AdminAccess, Buffers, FrontDoorMode, Timeouts
 from gslb.model.admin_access import EDGE_ADMIN
-from gslb.model.keys import Hint, Section, WrittenAs, refusal
+from gslb.model.keys import Hint, Section, WrittenAs, or_keyword, refusal
 from gslb.model.regions import REGIONS_MAX
-from gslb.model.routes import UNLIMITED_BYTES, or_unlimited
+from gslb.model.routes import UNLIMITED_BYTES
 from gslb.model.types import (
     Address,
     ClusterKeys,
@@ -134,7 +134,7 @@ class DnsSection(Section):
     rate_limit: Annotated[
         Size,
         SizeRange("1KiB", "1GiB"),
-        or_unlimited(UNLIMITED_BYTES),
+        or_keyword("unlimited", UNLIMITED_BYTES),
         WrittenAs(Size, Literal["unlimited"]),
         Hint("size, 1KiB to 1GiB, or `unlimited`", "`64KiB`"),
     ] = Field(
@@ -172,7 +172,7 @@ class FrontDoorSection(Section):
             "the regions"
         ),
     )
-    response_headers: ResponseHeaders | None = Field(
+    response_headers: OwnResponseHeaders | None = Field(
         None, description="changes of the front door's own redirects and errors"
     )
     trusted_proxies: TrustedProxies = ()

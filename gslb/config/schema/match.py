@@ -162,6 +162,11 @@ def _parse_methods(value: object) -> tuple[str, ...]:
     return tuple(methods)
 
 
+Methods = Annotated[
+    Any, PlainValidator(_parse_methods), WrittenAs(str, list[str]), Hint("method, or list of them")
+]
+
+
 # Fields and parameters
 
 
@@ -268,12 +273,7 @@ class MatchSection(Section):
             "an exact path, all below (`/api/*`), a glob (`/v*/photo`), or a regular expression"
         ),
     )
-    method: Annotated[
-        Any,
-        PlainValidator(_parse_methods),
-        WrittenAs(str, list[str]),
-        Hint("method, or list of them"),
-    ] = Field(None, description="the request's method")
+    method: Methods = Field(None, description="the request's method")
     headers: Headers | None = Field(None, description="conditions for header fields")
     query: Query | None = Field(
         None, description="conditions for query parameters, which are compared without decoding"
@@ -291,6 +291,12 @@ class MatchSection(Section):
     def path_patterns(self) -> tuple[str | Regex, ...]:
         """The paths, of which one must match; "*" if any path does."""
         return tuple(self.paths) or ("*",)
+
+    @property
+    def groups(self) -> list[int]:
+        """The number of groups in each path. Only a regular expression has any."""
+        paths = self.path_patterns
+        return [compile_pattern(one.text).groups if isinstance(one, Regex) else 0 for one in paths]
 
     @property
     def conditions(self) -> tuple[Condition, ...]:

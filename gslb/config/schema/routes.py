@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import lru_cache
 from typing import Annotated, Any, Literal
 
@@ -21,6 +22,8 @@ from gslb.balancer.routing.rewrite import (
 )
 from gslb.balancer.routing.split import POOLS_MAX
 from gslb.common.patterns import compile_pattern
+from gslb.config.schema.cors import Cors
+from gslb.config.schema.error_pages import ErrorPages
 from gslb.config.schema.limits import LIMITS_MAX
 from gslb.config.schema.match import MatchSection, field_value, plain_path, regex
 from gslb.config.schema.plugins import refusal_at, suggest
@@ -119,7 +122,10 @@ class RedirectSection(Section):
 
     to: Annotated[str, AfterValidator(_validate_location_template), Hint("template")] = Field(
         "{path}?{query}",
-        description="the target, with `{scheme}`, `{host}`, `{path}` and `{query}`",
+        description=(
+            "the target, with `{scheme}`, `{host}`, `{path}`, `{query}`, and `{1}` to `{9}` for the "
+            "groups of the path's `regex`"
+        ),
     )
     prefix: Prefix | None = Field(
         None, description="replaces the path prefix that the route matches"
@@ -249,6 +255,17 @@ class HeadersSection(Section):
         return HeadEdits(tuple(self.set.items()), tuple(self.add.items()), self.remove)
 
 
+class ResponseHeadersSection(HeadersSection):
+    """Changes of the header fields of responses."""
+
+    when: Literal["always", "success"] = Field(
+        "always", description="`success`: change only responses with a 2xx status or 304"
+    )
+
+    def rule(self) -> HeadEdits:
+        return replace(super().rule(), only_on_success=self.when == "success")
+
+
 def _validate_edits(untouchable: frozenset[str]) -> AfterValidator:
     """Create a validator that refuses edits of the headers that only the proxy may set."""
 
@@ -262,7 +279,9 @@ def _validate_edits(untouchable: frozenset[str]) -> AfterValidator:
 
 
 RequestHeaders = Annotated[HeadersSection, _validate_edits(UNTOUCHABLE_REQUEST)]
-ResponseHeaders = Annotated[HeadersSection, _validate_edits(UNTOUCHABLE_RESPONSE)]
+ResponseHeaders = Annotated[ResponseHeadersSection, _validate_edits(UNTOUCHABLE_RESPONSE)]
+# For responses that are never a success
+OwnResponseHeaders = Annotated[HeadersSection, _validate_edits(UNTOUCHABLE_RESPONSE)]
 
 
 def _check_editable(path: tuple[str, ...], names: Any, untouchable: frozenset[str]) -> None:
@@ -352,6 +371,12 @@ class RouteSection(Section):
     )
     response_headers: ResponseHeaders | None = Field(
         None, description="changes of the response's header fields"
+    )
+    cors: Cors | None = Field(
+        None, description="let the pages of other sites read the responses: see routing.md#cors"
+    )
+    error_pages: ErrorPages = Field(
+        {}, description="files for gslb's own errors, by status; default: those of the balancer"
     )
     allow: Networks = Field(
         (), description="only clients in these networks may use it, others get 403; default: all"
@@ -450,6 +475,12 @@ class RouteSection(Section):
         if redirect is None:
             return
         location = RedirectLocation(redirect.to)
+        if location.groups > min(self.match.groups):
+            raise refusal_at(
+                ("redirect", "to"),
+                f"a path of this route has no group for {{{location.groups}}}",
+                'write each path as an expression with brackets, such as {regex: "/blog/(.*)"}',
+            )
         if location.names_host and not self.match.hosts:
             remedy = "write the host in match, or the new host in the redirect"
             raise refusal_at(

@@ -5,16 +5,25 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gslb.config.files.source import Source
+from gslb.config.files.yaml_reader import Document
+from gslb.config.schema.error_pages import ErrorPages
+from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import RegionFile
 
 
 def check_error_pages(regions: Sequence[Source[RegionFile]]) -> None:
     """Report each page that isn't UTF-8, because all are served as that."""
     for source in regions:
-        for status, page in source.balancer.error_pages.items() if source.balancer else ():
-            try:
-                page.body.decode()
-            except UnicodeDecodeError:
-                message = "this page is served as UTF-8, but is in another encoding"
-                path = "balancer", "error_pages", status
-                source.document.tolerate(path, message, "save it as UTF-8")
+        if source.balancer is not None:
+            _check_pages(source.document, ("balancer",), source.balancer.error_pages)
+            for index, route in enumerate(source.balancer.routes):
+                _check_pages(source.document, ("balancer", "routes", index), route.error_pages)
+
+
+def _check_pages(document: Document, path: KeyPath, pages: ErrorPages) -> None:
+    for status, page in pages.items():
+        try:
+            page.body.decode()
+        except UnicodeDecodeError:
+            message = "this page is served as UTF-8, but is in another encoding"
+            document.tolerate((*path, "error_pages", status), message, "save it as UTF-8")

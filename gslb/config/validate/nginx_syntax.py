@@ -13,7 +13,6 @@ from gslb.common.patterns import compile_pattern
 from gslb.config.files.source import Source
 from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.cluster import ClusterFile, FrontDoorSection
-from gslb.config.schema.match import Regex
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import HeadersSection, RouteSection
@@ -43,9 +42,9 @@ _OURS = {
     **dict.fromkeys(("args", "query_string"), "{query}"),
 }
 _LITERAL = "; a literal $ is %24"
-_WITHOUT_GROUPS = (
-    "write {path} or {query} in `to`, or let `prefix` replace the beginning of the path, as in "
-    "`match: {path: /old/*}, redirect: {prefix: /new}`"
+_FOR_GROUPS = (
+    "write {1} in `to` for a group of the path's `regex`, or let `prefix` replace the beginning of "
+    "the path, as in `match: {path: /old/*}, redirect: {prefix: /new}`"
 )
 _find_reference = re.compile(r"\\[1-9]").search
 
@@ -96,7 +95,7 @@ def _check_route(document: Document, path: KeyPath, route: RouteSection) -> None
 
     # `$5` may be a price, unless there is a group to which it could refer.
     paths = route.match.path_patterns
-    groups = max(compile_pattern(one.text).groups if isinstance(one, Regex) else 0 for one in paths)
+    groups = max(route.match.groups)
     in_url = max(groups, any(isinstance(one, str) and "*" in one for one in paths))
     if route.redirect is not None:
         for key in ("to", "prefix"):
@@ -104,7 +103,7 @@ def _check_route(document: Document, path: KeyPath, route: RouteSection) -> None
             _check_text(document, (*path, "redirect", key), text, _in_redirect, groups=in_url)
         if found := _find_reference(route.redirect.to):
             message = f"{found[0]} is a group in a rewrite, but text in a redirect"
-            document.tolerate((*path, "redirect", "to"), message, _WITHOUT_GROUPS)
+            document.tolerate((*path, "redirect", "to"), message, _FOR_GROUPS)
     if route.rewrite is not None:
         in_url = max(in_url, compile_pattern(route.rewrite.regex or "/").groups)
         for key in ("prefix", "path", "substitute"):
@@ -172,7 +171,7 @@ def _in_redirect(found: re.Match[str]) -> str:
         return "write {path}?{query}" + _LITERAL
     if ours in {"{path}", "{query}"}:
         return f"write {ours} in `to`{_LITERAL}"
-    return _WITHOUT_GROUPS + _LITERAL
+    return _FOR_GROUPS + _LITERAL
 
 
 def _in_rewrite(found: re.Match[str]) -> str:

@@ -12,6 +12,7 @@ from tests.lab.combinations.site import EDGE, ERROR_PAGE, LOCAL, UNKNOWN
 from tests.lab.combinations.trial import Trial
 
 ENTRIES = ("eu", EDGE)
+ORIGIN = "https://app.example.org"
 STRANGER = "127.2.0.2"  # outside CLIENT_NETWORKS
 REWRITES: dict[str, tuple[Keys, str]] = {  # and what becomes of /app/%61/x
     "prefix": ({"prefix": "/"}, "/%61/x"),
@@ -202,7 +203,9 @@ def requests_are_edited_once(trial: Trial, value: str) -> Claims:
 
 @setting(UNSET, "route", "balancer")
 def response_headers(draft: Draft, value: str) -> None:
-    _place(draft, value)["response_headers"] = _edits("x-out", "x-powered-by")
+    _place(draft, value)["response_headers"] = _edits("x-out", "x-powered-by") | {"when": "always"}
+    names = {"methods": ["PUT"], "headers": ["x-in"], "expose_headers": ["x-out"]}
+    draft.route["cors"] = {"origins": [ORIGIN], "credentials": True, "max_age": "1m", **names}
 
 
 @response_headers.promise
@@ -210,6 +213,17 @@ def responses_are_edited_once(trial: Trial, value: str) -> Claims:
     for visit in trial.served() + trial.ends("timeout"):
         expected = [f"{visit.request.client} {visit.scheme}", "1", None]
         yield visit, _edited(visit.fields, "x-out", "x-powered-by"), expected
+
+
+@response_headers.promise
+def another_site_may_read_the_responses(trial: Trial, value: str) -> Claims:
+    fields = {"origin": ORIGIN, "access-control-request-method": "PUT"}
+    for node in ENTRIES:
+        request = Request("from another site", fields=fields, node=node)
+        preflight = trial.send(request, method="OPTIONS", pool=None)
+        yield preflight, preflight.fields.get("access-control-allow-methods"), "PUT"
+        for visit in (preflight, trial.send(request)):
+            yield visit, visit.fields.get("access-control-allow-origin"), ORIGIN
 
 
 @setting()
@@ -226,7 +240,8 @@ def whole_responses_are_compressed(trial: Trial, value: str) -> Claims:
 
 @setting()
 def error_pages(draft: Draft, value: str) -> None:
-    draft.balancer["error_pages"] = dict.fromkeys((404, 502, 503, 504), "error.html")
+    draft.balancer["error_pages"] = dict.fromkeys((404, 502, 503), "error.html")
+    draft.route["error_pages"] = {504: "error.html"}
 
 
 @error_pages.promise

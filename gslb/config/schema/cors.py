@@ -1,0 +1,79 @@
+"""The schema of `cors`."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Literal
+
+from annotated_types import MaxLen, MinLen
+from pydantic import AfterValidator, Field, Strict, model_validator
+
+from gslb.config.schema.match import Methods
+from gslb.config.schema.plugins import refusal_at
+from gslb.model import CorsRule
+from gslb.model.cors import ANY_ORIGIN
+from gslb.model.keys import Hint, Section, WrittenAs, or_keyword, refusal
+from gslb.model.types import FieldName, Ttl, url
+
+ORIGINS_MAX = 1000
+NAMES_MAX = 64
+
+# The pages of apps and browser extensions have schemes of their own, as in capacitor://localhost.
+_has_other_scheme = re.compile(r"(?!https?:)[a-z][a-z0-9+.-]{0,31}://[a-z0-9.:-]{1,253}").fullmatch
+
+
+def _parse_origin(text: str) -> str:
+    """Return an origin in the spelling of browsers, with which requests are compared."""
+    if text == "null":
+        raise refusal("any site can send the origin null", "list only the origins of your pages")
+    if text == ANY_ORIGIN or _has_other_scheme(text.lower()):
+        return text.lower()
+    if "*" in text:
+        raise refusal(f"{text!r} is not an origin", 'list each origin, or write only "*"')
+    return url(text)
+
+
+Origin = Annotated[str, AfterValidator(_parse_origin), Hint("origin")]
+FieldNames = Annotated[tuple[FieldName, ...], Strict(False), MaxLen(NAMES_MAX)]
+
+
+class CorsSection(Section):
+    """Lets the pages of other sites read the responses, and answers their preflight requests."""
+
+    origins: Annotated[tuple[Origin, ...], Strict(False), MinLen(1), MaxLen(ORIGINS_MAX)] = Field(
+        description='the sites, such as `https://app.example.com`, or `"*"` for all'
+    )
+    credentials: bool = Field(
+        default=False, description="whether their requests may have cookies or a password"
+    )
+    methods: Methods = Field(
+        None, description="the methods that they may use beside GET, HEAD and POST; default: all"
+    )
+    headers: FieldNames = Field(
+        (), description="the header fields that they may add to requests; default: all"
+    )
+    expose_headers: FieldNames = Field(
+        (), description="further header fields of responses that they may read"
+    )
+    max_age_s: Ttl = Field(600.0, description="how long a browser may keep a preflight's result")
+
+    @model_validator(mode="after")
+    def _validate(self) -> CorsSection:
+        if self.credentials and ANY_ORIGIN in self.origins:
+            message = '"*" with credentials would let any site read the data of your users'
+            raise refusal_at(("origins",), message, "list the origins, or remove credentials")
+        if ANY_ORIGIN in self.origins and len(self.origins) > 1:
+            raise refusal_at(("origins",), '"*" includes all other origins', 'remove "*" or them')
+        return self
+
+    def rule(self) -> CorsRule | None:
+        """Return None for `cors: none`."""
+        return CorsRule(**dict(self) | {"methods": self.methods or ()}) if self.origins else None
+
+
+Cors = Annotated[
+    CorsSection,
+    or_keyword("none", CorsSection.model_construct(origins=())),
+    WrittenAs(CorsSection, Literal["none"]),
+    Hint("mapping, or `none`"),
+]
