@@ -116,15 +116,12 @@ coverage: programs  ## report the branches that no test takes, also in the simul
 programs: .venv/.tools  ## install the programs that the tests need
 	@.ci/apt $$($(BIN)/python -m tests.support.needs) || true
 	@command -v uv .cache/uv/bin/uv >/dev/null || $(MAKE) --silent .cache/uv || true
-	@# Debian has no Traefik, Helm, CoreDNS or Consul. Without them and without micromamba, their tests are skipped.
-	@command -v traefik .cache/traefik/bin/traefik >/dev/null || ! command -v micromamba >/dev/null \
-		|| micromamba create -qy -p $(CURDIR)/.cache/traefik -c conda-forge 'traefik=3' || true
-	@command -v helm .cache/helm/bin/helm >/dev/null || ! command -v micromamba >/dev/null \
-		|| micromamba create -qy -p $(CURDIR)/.cache/helm -c conda-forge $$(grep helm .ci/kubernetes.txt) || true
-	@command -v coredns .cache/coredns/bin/coredns >/dev/null || ! command -v micromamba >/dev/null \
-		|| micromamba create -qy -p $(CURDIR)/.cache/coredns -c conda-forge coredns || true
-	@command -v consul .cache/consul/bin/consul >/dev/null || ! command -v micromamba >/dev/null \
-		|| micromamba create -qy -p $(CURDIR)/.cache/consul -c conda-forge consul || true
+	@# Debian has none of these. Without them and without micromamba, their tests are skipped.
+	@for package in traefik=3 $$(grep helm .ci/kubernetes.txt) coredns consul oauth2-proxy; do \
+		name=$${package%%=*}; name=$${name#kubernetes-}; \
+		command -v $$name .cache/$$name/bin/$$name >/dev/null || ! command -v micromamba >/dev/null \
+			|| micromamba create -qy -p $(CURDIR)/.cache/$$name -c conda-forge $$package || true; \
+	done
 
 bench: .venv/.tools  ## compare CPU time and memory with nginx, HAProxy, Caddy, gdnsd and Knot; BENCH=--help lists the options
 	.ci/apt gdnsd:gdnsd nginx:nginx haproxy:haproxy dnsperf:dnsperf caddy:caddy taskset:util-linux \

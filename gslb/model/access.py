@@ -1,4 +1,4 @@
-"""Which clients may send requests: by their addresses, and by their certificates."""
+"""Which clients may send requests: by their addresses, their certificates and their logins."""
 
 from __future__ import annotations
 
@@ -6,6 +6,11 @@ import ipaddress
 from bisect import bisect_right
 from collections.abc import Iterable
 from dataclasses import dataclass
+
+from gslb.model.passwords import BasicAuth
+from gslb.model.sign_on import ForwardAuth
+
+Auth = BasicAuth | ForwardAuth
 
 _IPV4_COUNT = 1 << 32
 
@@ -77,10 +82,12 @@ class AccessPolicy:
     Attributes:
         networks: Where the client must be, or None for anywhere.
         requires_certificate: Whether it must have presented a certificate to this node.
+        auth: How it must log in, if at all.
     """
 
     networks: AccessRule | None = None
     requires_certificate: bool = False
+    auth: Auth | None = None
 
     @property
     def is_open(self) -> bool:

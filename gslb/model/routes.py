@@ -271,6 +271,8 @@ class Route:
         region_retry: Whether spillover may copy its requests to a second region.
         rewrite_location: Whether the Location of a response is translated for the client.
         error_pages: The pages that replace those of the balancer, each with its status.
+        identity_fields: The fields in which single sign-on names the user. They are removed from the
+            requests of clients, also if this route needs no login.
     """
 
     pool: str = ""
@@ -295,6 +297,7 @@ class Route:
     rewrite_location: bool = True
     cors: CorsRule | None = None
     error_pages: tuple[tuple[int, ErrorPage], ...] = ()
+    identity_fields: tuple[str, ...] = ()
 
     @property
     def listener(self) -> str:

@@ -17,7 +17,8 @@ from pathlib import Path
 # The PATH with which the run began. Tests get another one (selection.py), so a pytest inside a test sees less.
 _CACHE = Path(__file__).resolve().parents[2] / ".cache"
 _CACHE_BINS = [
-    str(_CACHE / name / "bin") for name in ("traefik", "helm", "coredns", "consul", "uv")
+    str(_CACHE / name / "bin")
+    for name in ("traefik", "helm", "coredns", "consul", "oauth2-proxy", "uv")
 ]  # see the Makefile
 FULL_PATH = os.pathsep.join(
     (os.environ.get("PATH", os.defpath), "/usr/sbin", "/sbin", *_CACHE_BINS)
@@ -49,6 +50,7 @@ PACKAGES = {  # Debian's package for each program
     "git": "git",
     "haproxy": "haproxy",
     "helm": "",  # like traefik
+    "htpasswd": "apache2-utils",
     "ip": "iproute2",
     "kdig": "knot-dnsutils",
     "keepalived": "keepalived",
@@ -60,6 +62,9 @@ PACKAGES = {  # Debian's package for each program
     "ldns-verify-zone": "ldnsutils",
     "lego": "lego",
     "logrotate": "logrotate",
+    "mosquitto": "mosquitto",
+    "mosquitto_pub": "mosquitto-clients",
+    "mosquitto_sub": "mosquitto-clients",
     "mount": "mount",
     "named": "bind9",
     "named-compilezone": "bind9-utils",
@@ -68,6 +73,7 @@ PACKAGES = {  # Debian's package for each program
     "nsd": "nsd",
     "nsenter": "util-linux",
     "nsupdate": "bind9-dnsutils",
+    "oauth2-proxy": "",  # like traefik
     "openssl": "openssl",
     "pebble": "pebble",
     "postfix": "postfix",

@@ -15,7 +15,7 @@ from gslb.balancer.routing.possible_routes import PossibleRoutes
 from gslb.balancer.routing.router import Router
 from gslb.http.probe_token import is_signed_check
 from gslb.http.request import Request
-from gslb.model import Address, Balancer, Route
+from gslb.model import Address, Auth, Balancer, Route
 
 
 class AccessDenial(NamedTuple):
@@ -75,6 +75,11 @@ class AccessControl:
         self._possible: PossibleRoutes | None = None
         if any(route.is_restricted for route in balancer.routes):
             self._possible = PossibleRoutes(balancer.routes, lambda route: route.is_restricted)
+
+    def logins(self, route: Route, request: Request) -> list[Auth]:
+        """Return the logins that a request needs, beginning with that of its own route."""
+        others = self._possible.beside(route, request) if self._possible and route.pools else []
+        return list(dict.fromkeys(one.access.auth for one in (route, *others) if one.access.auth))
 
     def refusal(
         self, route: Route | None, request: Request, client: Address, *, has_certificate: bool

@@ -22,6 +22,7 @@ from gslb.balancer.routing.rewrite import (
 )
 from gslb.balancer.routing.split import POOLS_MAX
 from gslb.common.patterns import compile_pattern
+from gslb.config.schema.auth import AuthKey
 from gslb.config.schema.cors import Cors
 from gslb.config.schema.error_pages import ErrorPages
 from gslb.config.schema.limits import LIMITS_MAX
@@ -391,6 +392,7 @@ class RouteSection(Section):
             "`optional` tells `gslb check` that the route is public: see docs/reference/tls.md"
         ),
     )
+    auth: AuthKey | None = Field(None, description="how clients must log in; default: not at all")
     timeouts: RouteTimeouts = Field(
         RouteTimeouts(), description="timeouts that replace those of the pool and the balancer"
     )
@@ -456,7 +458,8 @@ class RouteSection(Section):
 
     @property
     def access(self) -> AccessPolicy:
-        return AccessPolicy(access_rule(self.allow, self.deny), self.requires_certificate)
+        auth = None if self.auth is None else self.auth.rule()
+        return AccessPolicy(access_rule(self.allow, self.deny), self.requires_certificate, auth)
 
     @property
     def pool_names(self) -> tuple[str, ...]:
