@@ -40,7 +40,10 @@ class NetworkSet:
                 first = first.ipv4_mapped
             start = _position(first)
             ranges.append((start, start + (1 << (network.max_prefixlen - network.prefixlen))))
+        return cls._merged(ranges)
 
+    @classmethod
+    def _merged(cls, ranges: Iterable[tuple[int, int]]) -> NetworkSet:
         bounds: list[int] = []
         for start, end in sorted(ranges):
             if bounds and start <= bounds[-1]:
@@ -49,12 +52,28 @@ class NetworkSet:
                 bounds += start, end
         return cls(tuple(bounds))
 
+    def _ranges(self) -> Iterable[tuple[int, int]]:
+        return zip(self.bounds[::2], self.bounds[1::2], strict=True)
+
+    def __or__(self, other: NetworkSet) -> NetworkSet:
+        return self._merged((*self._ranges(), *other._ranges()))
+
+    def __and__(self, other: NetworkSet) -> NetworkSet:
+        # The ranges of one set never overlap, so any overlap is between the two sets.
+        ranges = sorted((*self._ranges(), *other._ranges()))
+        common, covered_to = [], -_IPV4_COUNT
+        for start, end in ranges:
+            if start < covered_to:
+                common.append((start, min(end, covered_to)))
+            covered_to = max(covered_to, end)
+        return self._merged(common)
+
     def __contains__(self, address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
         return bisect_right(self.bounds, _position(address)) % 2 == 1
 
     def includes(self, other: NetworkSet) -> bool:
         """Return whether all addresses of `other` are in this set."""
-        for start, end in zip(other.bounds[::2], other.bounds[1::2], strict=True):
+        for start, end in other._ranges():
             index = bisect_right(self.bounds, start)
             if index % 2 == 0 or self.bounds[index] < end:
                 return False
@@ -74,6 +93,14 @@ class AccessRule:
             return False
         return self.allow is None or client in self.allow
 
+    def __and__(self, other: AccessRule | None) -> AccessRule:
+        """Return the rule for the clients that pass both. None is no rule."""
+        if other is None:
+            return self
+        if self.allow is None or other.allow is None:
+            return AccessRule(self.allow or other.allow, self.deny | other.deny)
+        return AccessRule(self.allow & other.allow, self.deny | other.deny)
+
 
 @dataclass(frozen=True, slots=True)
 class AccessPolicy:
@@ -92,6 +119,12 @@ class AccessPolicy:
     @property
     def is_open(self) -> bool:
         return self == OPEN
+
+    def within(self, outer: AccessPolicy) -> AccessPolicy:
+        """Add the networks and the certificate that `outer` demands. The login stays this one's."""
+        networks = outer.networks if self.networks is None else self.networks & outer.networks
+        certificate = self.requires_certificate or outer.requires_certificate
+        return AccessPolicy(networks, certificate, self.auth)
 
 
 OPEN = AccessPolicy()

@@ -1,11 +1,14 @@
 """Sets of networks, compared with the standard library's."""
 
+import ipaddress
+import random
 from ipaddress import ip_address, ip_network
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gslb.model import AccessPolicy, BasicAuth
 from gslb.model.access import AccessRule, NetworkSet
 
 # They are few and small, so that they often overlap or touch, also across the families.
@@ -53,3 +56,28 @@ def test_deny_has_precedence_and_an_unknown_client_never_passes(client, with_all
     deny = NetworkSet.of(["10.9.0.0/16"])
     assert AccessRule(NetworkSet.of(["10.0.0.0/8"]), deny).permits(ip_address(client)) is with_allow
     assert AccessRule(None, deny).permits(ip_address(client)) is without_allow
+
+
+def test_a_client_passes_the_sum_of_two_rules_if_it_passes_both():
+    rng = random.Random(1)
+
+    def networks() -> NetworkSet:
+        prefixes = [f"10.0.0.{rng.randrange(32)}/{rng.randint(27, 32)}" for _ in range(3)]
+        return NetworkSet.of(str(ipaddress.ip_network(one, strict=False)) for one in prefixes)
+
+    def rule() -> AccessRule:
+        return AccessRule(rng.choice([None, networks()]), rng.choice([NetworkSet(), networks()]))
+
+    for _ in range(300):
+        first, second = rule(), rule()
+        both = first & second
+        assert both == second & first
+        for client in ipaddress.ip_network("10.0.0.0/26"):
+            assert both.permits(client) == (first.permits(client) and second.permits(client))
+
+
+def test_a_policy_keeps_its_login_and_gains_the_other_restrictions_of_an_outer_one():
+    office = AccessRule(NetworkSet.of(["10.0.0.0/8"]))
+    outer = AccessPolicy(office, requires_certificate=True, auth=BasicAuth("users"))
+    assert AccessPolicy().within(outer) == AccessPolicy(office, requires_certificate=True)
+    assert outer.within(AccessPolicy()) == outer
