@@ -5,7 +5,9 @@ from __future__ import annotations
 import ipaddress
 from bisect import bisect_right
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from enum import Enum
+from typing import Literal
 
 from gslb.model.passwords import BasicAuth
 from gslb.model.sign_on import ForwardAuth
@@ -80,6 +82,9 @@ class NetworkSet:
         return True
 
 
+_EVERYONE = NetworkSet.of(("0.0.0.0/0", "::/0"))
+
+
 @dataclass(frozen=True, slots=True)
 class AccessRule:
     """The keys `allow` and `deny`. Without `allow`, all clients that aren't denied are allowed."""
@@ -93,6 +98,10 @@ class AccessRule:
             return False
         return self.allow is None or client in self.allow
 
+    def admits_all_of(self, other: AccessRule) -> bool:
+        allows = (self.allow or _EVERYONE).includes(other.allow or _EVERYONE)
+        return allows and other.deny.includes(self.deny)
+
     def __and__(self, other: AccessRule | None) -> AccessRule:
         """Return the rule for the clients that pass both. None is no rule."""
         if other is None:
@@ -102,9 +111,19 @@ class AccessRule:
         return AccessRule(self.allow & other.allow, self.deny | other.deny)
 
 
+class AccessChange(Enum):
+    """What another policy would do to the clients of one."""
+
+    STRICTER = "refuses clients that are allowed now"
+    WEAKER = "serves clients that are refused now"
+
+
 @dataclass(frozen=True, slots=True)
 class AccessPolicy:
     """All that a route demands of a client.
+
+    The notes of `gslb check`, the preview, drills and the canary know restrictions only through
+    these methods.
 
     Attributes:
         networks: Where the client must be, or None for anywhere.
@@ -119,6 +138,68 @@ class AccessPolicy:
     @property
     def is_open(self) -> bool:
         return self == OPEN
+
+    @property
+    def restrictions(self) -> dict[str, object]:
+        """Its restrictions, by their keys in YAML."""
+        networks = self.networks or AccessRule()
+        values = {
+            "allow": networks.allow,
+            "deny": networks.deny.bounds,
+            "client_certificate": self.requires_certificate,
+            "auth": self.auth,
+        }
+        return {key: value for key, value in values.items() if value}
+
+    @property
+    def pool(self) -> str:
+        """The sign-on pool, without which it admits nobody; "" if it needs none."""
+        return self.auth.pool if isinstance(self.auth, ForwardAuth) else ""
+
+    @property
+    def may_refuse(self) -> bool:
+        """Whether there is a client for which `refusal` returns a reason."""
+        return not replace(self, auth=None).is_open
+
+    def refusal(
+        self, client: ipaddress.IPv4Address | ipaddress.IPv6Address, has_certificate: bool
+    ) -> Literal["certificate_required", "forbidden"] | None:
+        """Return why a client is refused, or None if at most its login remains to be checked."""
+        if self.requires_certificate and not has_certificate:
+            return "certificate_required"
+        if self.networks is None or self.networks.permits(client):
+            return None
+        return "forbidden"
+
+    def may_replace(self, other: AccessPolicy) -> bool:
+        """Return whether it may be meant to protect something in place of `other`.
+
+        The office's network may replace a password, for example. A list of abusers replaces only
+        another such list, because it lets everyone else in. And a restriction that both have, such
+        as that of their service, doesn't replace a further one.
+        """
+        own, theirs = self.restrictions, other.restrictions
+        if theirs.keys() == {"deny"}:
+            return bool(own)
+        own.pop("deny", None)
+        theirs.pop("deny", None)
+        is_part = all(theirs.get(key) == value for key, value in own.items())
+        return bool(own) and (own == theirs or not is_part)
+
+    def change_to(self, other: AccessPolicy) -> AccessChange | None:
+        """Compare it with the policy of another region.
+
+        A more generous list is taken as intended, but a missing one is not. Logins are compared by
+        their kind, because each region has its own names for pools.
+        """
+        if self.requires_certificate != other.requires_certificate:
+            return AccessChange.STRICTER if other.requires_certificate else AccessChange.WEAKER
+        if type(self.auth) is not type(other.auth):
+            return AccessChange.STRICTER if other.auth else AccessChange.WEAKER
+        own = self.networks or AccessRule()
+        if other.networks is None:
+            return None if own.admits_all_of(AccessRule()) else AccessChange.WEAKER
+        return None if other.networks.admits_all_of(own) else AccessChange.STRICTER
 
     def within(self, outer: AccessPolicy) -> AccessPolicy:
         """Add the networks and the certificate that `outer` demands. The login stays this one's."""

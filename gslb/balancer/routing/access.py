@@ -1,4 +1,4 @@
-"""Decides whether a client may send a request: `allow`, `deny` and `client_certificate`.
+"""Decides whether a client may send a request: `allow`, `deny`, `client_certificate` and `auth`.
 
 A request must pass the rule of the balancer, that of its route, and those of the other routes to
 which a server may think that it belongs (possible_routes.py). If one of those responds with a client
@@ -7,7 +7,7 @@ error, it counts as a rule that denies everyone.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -64,22 +64,39 @@ class AccessControl:
     Args:
         balancer: The balancer.
         secrets: The keys with which the cluster's health checks may be signed.
+
+    Attributes:
+        has_logins: Whether any route has `auth`. Then the requests of the others may need it, too.
     """
 
-    __slots__ = ("_closed", "_for_all", "_possible", "_secrets")
+    __slots__ = ("_closed", "_for_all", "_possible", "_secrets", "_with_logins", "has_logins")
 
     def __init__(self, balancer: Balancer, secrets: Sequence[bytes]) -> None:
+        routes = balancer.routes
+
+        def possible(is_guarded: Callable[[Route], bool]) -> PossibleRoutes | None:
+            return PossibleRoutes(routes, is_guarded) if any(map(is_guarded, routes)) else None
+
         self._for_all = balancer.access
         self._secrets = secrets
-        self._closed = _ClosedPaths(balancer.routes)
-        self._possible: PossibleRoutes | None = None
-        if any(route.is_restricted for route in balancer.routes):
-            self._possible = PossibleRoutes(balancer.routes, lambda route: route.is_restricted)
+        self._closed = _ClosedPaths(routes)
+        self._possible = possible(lambda route: route.access.may_refuse or route.refuses_all)
+        self._with_logins = possible(lambda route: route.access.auth is not None)
+        self.has_logins = self._with_logins is not None
 
     def logins(self, route: Route, request: Request) -> list[Auth]:
-        """Return the logins that a request needs, beginning with that of its own route."""
-        others = self._possible.beside(route, request) if self._possible and route.pools else []
-        return list(dict.fromkeys(one.access.auth for one in (route, *others) if one.access.auth))
+        """Return the logins that a request needs, each once, beginning with that of its own route.
+
+        No signature replaces a login, not even that of a health check.
+        """
+        logins = [] if route.access.auth is None else [route.access.auth]
+        # Only a server can misread a path.
+        if self._with_logins is not None and route.pools:
+            for other in self._with_logins.beside(route, request):
+                auth = other.access.auth
+                if auth is not None and auth not in logins:
+                    logins.append(auth)
+        return logins
 
     def refusal(
         self, route: Route | None, request: Request, client: Address, *, has_certificate: bool
@@ -101,17 +118,17 @@ class AccessControl:
                         return AccessDenial("forbidden", one)
             routes.insert(0, route)
 
-        # Health checks are not exempt from this, because their signature can be replayed.
+        denial = None
+        if self._for_all is not None and not self._for_all.permits(client):
+            denial = AccessDenial("forbidden", None)
         for one in routes:
-            if one.access.requires_certificate:
-                # Another listener may trust other authorities.
-                is_its_listener = one.listener in ("", request.listener)
-                if not (has_certificate and is_its_listener):
-                    return AccessDenial("certificate_required", one)
-
-        for owner in (None, *routes):
-            rule = self._for_all if owner is None else owner.access.networks
-            if rule is not None and not rule.permits(client):
-                is_exempt = is_signed_check(request, self._secrets)
-                return None if is_exempt else AccessDenial("forbidden", owner)
-        return None
+            # Another listener may trust other authorities.
+            is_trusted = has_certificate and (
+                not one.conditions or one.listener in ("", request.listener)
+            )
+            if reason := one.access.refusal(client, is_trusted):
+                # A health check is exempt only from the lists, because its signature can be replayed.
+                if reason != "forbidden":
+                    return AccessDenial(reason, one)
+                denial = denial or AccessDenial(reason, one)
+        return None if denial is None or is_signed_check(request, self._secrets) else denial

@@ -160,19 +160,9 @@ def _note_buffering(config: Config, tables: Mapping[str, RouteTable], host: str)
 
 def _restricts_like(route: Route, rule: Route) -> bool:
     """Return whether a route has a restriction that may be meant to replace that of a rule."""
-    if route is rule or route.access.requires_certificate:
+    if route is rule or route.access.may_replace(rule.access):
         return True
-    if route.access.networks is not None and route.access.networks.allow is not None:
-        return True
-    if not rule.is_restricted:
-        return bool(route.limits)
-    # A list of abusers still lets everyone else in.
-    return route.access.networks is not None and _only_denies(rule)
-
-
-def _only_denies(rule: Route) -> bool:
-    is_deny_list = rule.access.networks is not None and rule.access.networks.allow is None
-    return is_deny_list and not (rule.access.requires_certificate or rule.refuses_all)
+    return not rule.is_restricted and bool(route.limits)
 
 
 def _covers(route: Route, rule: Route) -> bool:

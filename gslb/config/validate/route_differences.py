@@ -14,12 +14,8 @@ from gslb.common.text import some_names
 from gslb.config.schema.config import Config
 from gslb.config.validate.access_notes import RouteTable, describe_route
 from gslb.model import Plan, Route, closest
-from gslb.model.access import AccessRule, NetworkSet
+from gslb.model.access import AccessChange, AccessPolicy
 from gslb.model.routes import Respond
-
-_EVERYONE = NetworkSet.of(("0.0.0.0/0", "::/0"))
-_STRICTER = "refuses clients that are allowed now"
-_WEAKER = "serves clients that are refused now"
 
 
 class RouteDifference(NamedTuple):
@@ -31,8 +27,8 @@ class RouteDifference(NamedTuple):
 
 def route_differences(home: RouteTable, other: RouteTable, host: str) -> Iterator[RouteDifference]:
     """Yield what would change for the clients of a host if they moved from `home` to `other`."""
-    if change := _rule_change(home.access, other.access):
-        yield RouteDifference("access", f"{change}, by its balancer's `allow` and `deny`")
+    if change := AccessPolicy(home.access).change_to(AccessPolicy(other.access)):
+        yield RouteDifference("access", f"{change.value}, by its balancer's `allow` and `deny`")
     if home.of_host(host) == other.of_host(host):
         return
 
@@ -47,7 +43,7 @@ def route_differences(home: RouteTable, other: RouteTable, host: str) -> Iterato
         requests = describe_route(replace(sample, hosts=(host,) if own.hosts else ()))
         change = _access_change(own, theirs) if theirs else None
         if change:
-            yield RouteDifference("access", f"{change}, for {requests}")
+            yield RouteDifference("access", f"{change.value}, for {requests}")
         if own.refuses_all or own in missing:
             continue
         if theirs is None or _is_missing(own, theirs, home, other, host):
@@ -150,23 +146,7 @@ def _action(route: Route) -> str:
     return "a server's response" if route.pools else "a redirect"
 
 
-def _access_change(own: Route, theirs: Route) -> str | None:
+def _access_change(own: Route, theirs: Route) -> AccessChange | None:
     if own.refuses_all:
-        return None if theirs.is_restricted else _WEAKER
-    if theirs.refuses_all:
-        return _STRICTER
-    if own.access.requires_certificate != theirs.access.requires_certificate:
-        return _STRICTER if theirs.access.requires_certificate else _WEAKER
-    return _rule_change(own.access.networks, theirs.access.networks)
-
-
-def _rule_change(own: AccessRule | None, theirs: AccessRule | None) -> str | None:
-    """Compare two rules. A more generous list is taken as intended, but a missing one is not."""
-    if theirs is None:
-        return None if own is None or _admits_all_of(own, AccessRule()) else _WEAKER
-    return None if _admits_all_of(theirs, own or AccessRule()) else _STRICTER
-
-
-def _admits_all_of(rule: AccessRule, other: AccessRule) -> bool:
-    allows = (rule.allow or _EVERYONE).includes(other.allow or _EVERYONE)
-    return allows and other.deny.includes(rule.deny)
+        return None if theirs.is_restricted else AccessChange.WEAKER
+    return AccessChange.STRICTER if theirs.refuses_all else own.access.change_to(theirs.access)

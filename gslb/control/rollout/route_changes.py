@@ -20,9 +20,10 @@ from gslb.balancer.routing.router import Router
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection
+from gslb.config.schema.routes import access_rule
 from gslb.config.validate.route_hosts import RouteIndex, route_indexes
 from gslb.control.rollout.models import RegionChanges
-from gslb.model import Route
+from gslb.model import AccessPolicy, Route
 from gslb.model.findings import ConfigFinding
 from gslb.model.server_address import unix_path
 from gslb.model.units import split_host_port
@@ -161,19 +162,14 @@ def _access_rules(
     balancer = balancers.get(region)
     if balancer is None:
         return
-    if balancer.allow:
-        yield "`balancer.allow`"
-    if balancer.deny:
-        yield "`balancer.deny`"
+    for_all = AccessPolicy(access_rule(balancer.allow, balancer.deny))
+    yield from (f"`balancer.{key}`" for key in for_all.restrictions)
     if any(listener.requires_client_certificate for listener in balancer.listen):
         yield "a listener that requires client certificates"
     for route in indexes[region].serving(service):
-        rules = {
-            "`allow`": route.allow,
-            "`deny`": route.deny,
-            "`client_certificate`": route.requires_certificate,
-            "a refusal": route.respond and route.respond.status >= HTTPStatus.BAD_REQUEST,
-        }
+        rules = [f"`{key}`" for key in route.access.restrictions]
+        if route.respond and route.respond.status >= HTTPStatus.BAD_REQUEST:
+            rules.append("a refusal")
         for path in route.match.path_patterns:
             pattern = path if isinstance(path, str) else path.text
-            yield from (f"{rule} for {pattern}" for rule, is_set in rules.items() if is_set)
+            yield from (f"{rule} for {pattern}" for rule in rules)
