@@ -1,8 +1,11 @@
-"""Tells which of gslb's own 403 and 404 responses are due to a revision that is on trial.
+"""Tells which of gslb's own 403 and 404 responses, and which challenges, are due to a revision that is on trial.
 
 For example, the confirmed revision denies /admin, and a new one has a wrong `allow` for all paths.
 The 403 for /orders is then a new denial. That for /admin isn't, so a client can't make a revision
 look bad by asking for it. Only routes and access rules are evaluated, so limits never count.
+
+A challenge is new only if the request needed no login before. So a wrong password for a path that
+has always had one doesn't count either.
 """
 
 from __future__ import annotations
@@ -28,12 +31,20 @@ class NewDenials:
         self._references = {service: compiled[id(one)] for service, one in references.items()}
 
     def includes(
-        self, service: str, request: Request, client: Address, *, has_certificate: bool
+        self,
+        service: str,
+        request: Request,
+        client: Address,
+        *,
+        has_certificate: bool,
+        is_challenge: bool = False,
     ) -> bool:
-        """Whether the balancer denies a request that the reference would have let through."""
+        """Whether the balancer denies or challenges a request that the reference would have let through."""
         reference = self._references.get(service)
         if reference is None or reference.denies(request, client, has_certificate):
             return False
+        if is_challenge:
+            return not reference.needs_login(request)
         return self._own.denies(request, client, has_certificate)
 
 
@@ -47,6 +58,10 @@ class _Rules:
         if route is None or route.refuses_all:
             return True
         return bool(self._access.refusal(route, request, client, has_certificate=has_certificate))
+
+    def needs_login(self, request: Request) -> bool:
+        route = self._router.choose(request)
+        return route is not None and bool(self._access.logins(route, request))
 
 
 def may_deny_others(old: Balancer, new: Balancer) -> bool:

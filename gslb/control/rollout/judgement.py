@@ -9,7 +9,7 @@ and a level of 1 % before the trial:
 - If instead one crawler gets thousands of errors, the level rises by 2.5 points, and the trial passes.
 
 A service with three networks can never show such a rise. For small services, it also counts if changed
-routes or access rules give 403 or 404 to more than half of the networks that were served before.
+routes or access rules refuse more than half of the networks that were served before.
 
 The result is a finding, like those before a reload, so an operator can accept it by name. At an
 edge, DNS queries are no evidence, because anybody can forge them. Instead, the edge works out which
@@ -172,7 +172,7 @@ def worse_services(
             denied = served & denied_networks(votes[service])
             if 2 * len(denied) > len(served):
                 text = (
-                    f"routes or access rules give 403 or 404 to {len(denied)} of "
+                    f"routes or access rules give 401, 403 or 404 to {len(denied)} of "
                     f"{counted(len(served), 'client network')} served {when}"
                 )
                 yield _finding(service, text)
