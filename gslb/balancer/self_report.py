@@ -16,7 +16,7 @@ from gslb.health.regions.region_reports import (
     for_probes,
     pool_reports,
 )
-from gslb.model import Balancer, BreakerState, Pool, Server, Split, State, Status
+from gslb.model import Balancer, BreakerState, Pool, Route, Server, Split, State, Status
 
 
 def self_report(
@@ -37,6 +37,8 @@ def self_report(
       usable server is enough, because nobody would serve its clients. If no route has a pool, the
       TCP pools count instead, and the state is "no_servers" if none of them has a usable server.
     - "up" otherwise.
+
+    A route without a usable server in its sign-on pool counts as one without any.
 
     Pools with a `role` and their routes don't count. All regions use the same primary, so clients
     would gain nothing from moving. Without HTTP pools, one such pool keeps the region up.
@@ -108,7 +110,8 @@ def spare_pools(balancer: Balancer, status: Status) -> set[str]:
         for pool in route.pools
         if not any(usable.get(other) for other in route.pools if other != pool)
     }
-    return usable.keys() - needed - {*balancer.tcp_pools}
+    needed.update(balancer.tcp_pools, (route.access.pool for route in balancer.routes))
+    return usable.keys() - needed
 
 
 def idle_pools(balancer: Balancer | None) -> set[str]:
@@ -116,14 +119,16 @@ def idle_pools(balancer: Balancer | None) -> set[str]:
     if balancer is None:
         return set()
     splits = (route.action for route in balancer.routes if isinstance(route.action, Split))
-    used = {pool for route in balancer.routes for pool in route.pools}
+    used = {pool for route in balancer.routes for pool in route.used_pools}
     used.update(balancer.tcp_pools, (one.mirror.pool for one in balancer.routes if one.mirror))
     return {pool for split in splits for pool in split.unweighted} - used
 
 
 def is_bypassed(pool: str, balancer: Balancer, status: Status) -> bool:
     """Whether nothing leads to a pool, or it has no servers and other pools take its requests."""
-    if pool not in balancer.tcp_pools and not any(pool in one.pools for one in balancer.routes):
+    if pool not in balancer.tcp_pools and not any(
+        pool in one.used_pools for one in balancer.routes
+    ):
         return True
     return usable_counts(balancer, status).get(pool) == 0 and pool in spare_pools(balancer, status)
 
@@ -132,20 +137,23 @@ def _can_serve(balancer: Balancer, usable: Mapping[str, int]) -> bool:
     """Whether the region can serve, given the number of usable servers of each counted pool."""
     if balancer.tcp_pools and not routed_pools(balancer):
         return any(usable.values()) or not usable  # it is empty if one of them has a role
-    pools_by_route = [route.pools for route in balancer.routes if route.takes_any and route.pools]
-    pools_by_route = pools_by_route or [(pool.name,) for pool in routed_pools(balancer)]
-    counted = [names for names in pools_by_route if all(name in usable for name in names)]
+    routes = [route for route in balancer.routes if route.takes_any and route.pools] or [
+        Route(pool, access=route.access) for route in balancer.routes for pool in route.pools
+    ]
+    counted = [route for route in routes if all(name in usable for name in route.pools)]
     if not counted:
-        return bool(pools_by_route)
-    unserved = [all(usable[name] == 0 for name in names) for names in counted]
+        return bool(routes)
+    empty = {name for name, count in usable.items() if not count}
+    unserved = [bool(route.missing_pools(empty)) for route in counted]
     if balancer.region_failover.mode != "refuse" and balancer.region_failover.services:
         return not all(unserved)
     return not any(unserved)
 
 
 def routed_pools(balancer: Balancer) -> list[Pool]:
-    """Return the pools that at least one route uses, each once."""
-    names = dict.fromkeys(name for route in balancer.routes for name in route.pools)
+    """Return the pools that at least one route to servers uses, each once."""
+    routes = (route for route in balancer.routes if route.pools)
+    names = dict.fromkeys(name for route in routes for name in route.used_pools)
     return [balancer.pools[name] for name in names]
 
 

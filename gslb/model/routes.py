@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+from collections.abc import Container
 from dataclasses import dataclass, fields
 from enum import IntEnum, auto
 from typing import Annotated, Literal
@@ -335,6 +336,19 @@ class Route:
         if isinstance(self.action, Split):
             return tuple(name for name, _ in self.action.weights)
         return (self.pool,) if self.action is None else ()
+
+    @property
+    def used_pools(self) -> tuple[str, ...]:
+        """Its `pools`, and the one that it asks for single sign-on."""
+        return (*self.pools, self.access.pool) if self.access.pool else self.pools
+
+    def missing_pools(self, empty: Container[str]) -> set[str]:
+        """Return the pools for lack of which it serves nobody, if those in `empty` have no server.
+
+        One pool of a split is enough, but nothing replaces the sign-on pool.
+        """
+        needs = self.pools, (self.access.pool,)
+        return {name for pools in needs if all(one in empty for one in pools) for name in pools}
 
     @property
     def takes_any(self) -> bool:

@@ -23,7 +23,7 @@ class PoolServices:
     Attributes:
         local: The services that have this region.
         by_route: The services that each route may serve, in the order of the routes.
-        by_pool: The services that each pool may serve.
+        by_pool: The services that each pool may serve, also by single sign-on.
     """
 
     def __init__(self, plan: Plan) -> None:
@@ -84,7 +84,7 @@ def internal_pools(plan: Plan) -> set[str]:
     """
     balancer = plan.balancer
     assert balancer is not None
-    routed = {pool for route in balancer.routes for pool in route.pools}
+    routed = {pool for route in balancer.routes for pool in route.used_pools}
     if not (routed and balancer.tcp_pools):
         return set()
     reachable = {
@@ -140,7 +140,7 @@ def _services_by_pool(
         choices = {pool} if has_http else {pool, None}
         by_pool[pool] = {name for name in local if plan.services[name].tcp_pool in choices}
     for route, services in zip(plan.balancer.routes, by_route, strict=True):
-        for pool in route.pools:
+        for pool in route.used_pools:
             by_pool.setdefault(pool, set()).update(services)
     return {pool: frozenset(services) for pool, services in by_pool.items()}
 

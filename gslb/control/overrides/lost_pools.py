@@ -4,10 +4,15 @@ A region stays up while any of its sites works, and forwards the requests of the
 manual failback it must not, so its nodes report these services. One that has lost all its pools is
 down there, and fails over as a whole. If only some of its routes have no pool left, an operator
 decides. The loss of one pool of a split doesn't count, because the others take its requests.
+
+A service with single sign-on needs two open routes, which are of no use on their own: one to its
+sign-on pool, and one for its check. So the first doesn't count, and a sign-on pool that the main
+route has lost takes that route's pools with it.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from gslb.balancer.routing.pool_services import PoolServices
@@ -22,21 +27,25 @@ def find_lost_pools(
     """Yield the report of a region node. `since_ms` returns when a pool began to fail."""
     assert plan.balancer is not None
     counts = usable_counts(plan.balancer, status)
-    if all(counts.values()):
+    empty = {pool for pool, count in counts.items() if not count}
+    if not empty:
         return
-    served: set[str] = set()
-    lost: dict[str, set[str]] = {}  # the pools, by service
+    # The pools, by service.
+    lost, serving, useless = (defaultdict[str, set[str]](set) for _ in range(3))
     for route, names in zip(plan.balancer.routes, PoolServices.of(plan).by_route, strict=True):
         pools = counts.keys() & route.pools
-        if any(counts[pool] for pool in pools):
-            served |= names
-        elif pools:
-            for name in names:
-                lost.setdefault(name, set()).update(pools)
+        missing = (pools if pools <= empty else set()) | ({route.access.pool} & empty)
+        for name in names:
+            lost[name] |= missing
+            serving[name] |= set() if missing else pools - empty
+            useless[name].add(route.access.pool)
+            if route.takes_any and route.access.pool in empty:
+                useless[name] |= pools
     for service in services:
-        if service.name in lost:
-            at_ms, pool = max((since_ms(pool), pool) for pool in lost[service.name])
-            yield LostPool(service.name, pool, at_ms, is_last=service.name not in served)
+        name = service.name
+        if lost[name]:
+            at_ms, pool = max((since_ms(pool), pool) for pool in lost[name])
+            yield LostPool(name, pool, at_ms, is_last=serving[name] <= useless[name])
 
 
 def lost_at_all_nodes(reports: Sequence[Iterable[LostPool]]) -> Iterator[LostPool]:

@@ -29,7 +29,7 @@ from gslb.health.overrides import (
     stops_clients,
     weights_in,
 )
-from gslb.model import OverrideTarget, Plan, RegionStatus, ServerKey, State, service_key
+from gslb.model import OverrideTarget, Plan, RegionStatus, Route, ServerKey, State, service_key
 from gslb.steering.traffic_weight import WeightEvidence
 
 TABLE_LAG_S = 15.0  # a large table may show an override for this long after its end
@@ -128,23 +128,23 @@ class ServerOutlook:
             empty = {name for name in empty if with_primaries or not pools[name].role}
             for name in self._plan.services if empty else ():
                 routes = self._main_routes(region, name)
-                if routes and all(own and empty.issuperset(own) for own in routes):
+                if routes and all(own and own.missing_pools(empty) for own in routes):
                     yield Drain(target=service_key(name, region), stamp=(0, 0, ""))
 
-    def _main_routes(self, region: str, service: str) -> list[tuple[str, ...]]:
-        """Return the pools of each of a service's main routes."""
+    def _main_routes(self, region: str, service: str) -> list[Route | None]:
+        """Return the routes that get the requests of a service's main routes."""
         if pool := self._plan.services[service].tcp_pool:
-            return [(pool,)]
+            return [Route(pool)]
         table = self._routes(region)
         samples = [one for one in table.of_host(service) if one.pools]
         main = [one for one in samples if one.takes_any] or samples
-        routes = (table.route_for(one, service) for one in main)
-        return [one.pools if one else () for one in routes]
+        return [table.route_for(one, service) for one in main]
 
     def _healthy(self, region: str, overrides: Sequence[Override]) -> float:
         """Return the fraction that the region would report: see `healthy_capacity`."""
         balancer, table = self._balancers[region], self._routes(region)
-        routed = {pool for host in table.hosts for one in table.of_host(host) for pool in one.pools}
+        routes = (one for host in table.hosts for one in table.of_host(host) if one.pools)
+        routed = {pool for one in routes for pool in one.used_pools}
         if not balancer.routes:
             routed = routed - balancer.tcp_pools or routed
         counted = [name for name in routed if not balancer.pools[name].role]

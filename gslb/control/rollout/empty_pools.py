@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Hashable
 
-from gslb.model import Plan
+from gslb.model import Plan, Route
 
 
 def lost_pools(
@@ -26,24 +26,21 @@ def lost_pools(
         dead: The pools of `old` without a usable server.
         failing: The same for `new`.
     """
-    before = _pools_by_route(old)
-    after = _pools_by_route(new)
-    served = {route for route, pools in before.items() if not set(pools) <= set(dead)}
-    unserved = {route for route, pools in after.items() if set(pools) <= set(failing)}
+    before = _routes(old)
+    after = _routes(new)
+    served = {match for match, route in before.items() if not route.missing_pools(dead)}
     if served:
         served |= after.keys() - before.keys()  # a new route takes its clients from the others
-    lost = unserved & served
-    return tuple(sorted({pool for route in lost for pool in after[route]}))
+    routes = (after[match] for match in after.keys() & served)
+    return tuple(sorted({pool for route in routes for pool in route.missing_pools(failing)}))
 
 
-def _pools_by_route(plan: Plan) -> dict[Hashable, tuple[str, ...]]:
-    """Return the pools of each route and TCP listener. Of equal routes, the first one counts."""
+def _routes(plan: Plan) -> dict[Hashable, Route]:
+    """Return the routes to pools, and one for each TCP listener. Of equal ones, the first counts."""
     assert plan.balancer is not None
-    routes: dict[Hashable, tuple[str, ...]] = {
-        (route.hosts, route.path, route.pattern, route.methods, route.conditions): route.pools
+    routes: dict[Hashable, Route] = {
+        (route.hosts, route.path, route.pattern, route.methods, route.conditions): route
         for route in reversed(plan.balancer.routes)
         if route.pools
     }
-    return routes | {
-        listener.address: (listener.pool,) for listener in plan.listeners if listener.pool
-    }
+    return routes | {one.address: Route(one.pool) for one in plan.listeners if one.pool}
