@@ -148,6 +148,19 @@ class BuiltinLimit(Enum):
         "balancer.limits.NAME.key",
         "",
     )
+    PASSWORD_QUEUE = (
+        (
+            "too many passwords wait for their hash: those of the clients with the most attempts "
+            "are refused"
+        ),
+        "balancer.workers",
+        "",
+    )
+    PASSWORD_TIMEOUT = (
+        "a password has waited too long for its hash: clients are guessing, or its cost is too high",
+        "balancer.workers",
+        "",
+    )
     RETRY_BUDGET = (
         "too many retries of a pool have failed: further requests are not retried",
         "balancer.pools.NAME.retries.budget",
