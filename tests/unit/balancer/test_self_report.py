@@ -7,8 +7,19 @@ import pytest
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.balancer.pool import PoolState
-from gslb.balancer.self_report import healthy_capacity, self_report
-from gslb.model import Balancer, Pool, RegionFailoverRule, Route, Server, Service, State, Status
+from gslb.balancer.self_report import healthy_capacity, is_bypassed, self_report, spare_pools
+from gslb.model import (
+    AccessPolicy,
+    Balancer,
+    ForwardAuth,
+    Pool,
+    RegionFailoverRule,
+    Route,
+    Server,
+    Service,
+    State,
+    Status,
+)
 
 
 def pool(name: str, *weights: int) -> Pool:
@@ -111,3 +122,27 @@ def test_a_pool_with_a_role_does_not_count(routes, down_pool, expected):
     status = Status(servers={f"{down_pool}/{down_pool}-1": State.DOWN})
     state = json.loads(self_report(balancer, status))["state"]
     assert (state, healthy_capacity(balancer, status)) == expected
+
+
+SIGN_ON = AccessPolicy(auth=ForwardAuth("sso", "/auth"))
+SIGN_IN = Route("sso", path="/oauth2/*")
+
+
+@pytest.mark.parametrize(
+    ("routes", "down_pool", "state"),
+    [
+        ([replace(WEB, access=SIGN_ON)], "sso", "no_servers"),
+        ([SIGN_IN, replace(WEB, access=SIGN_ON)], "web", "no_servers"),
+        ([replace(API, access=SIGN_ON), WEB], "sso", "up"),  # a path is lost, not the region
+        ([replace(API, access=SIGN_ON)], "sso", "no_servers"),
+        ([replace(API, access=SIGN_ON)], "api", "no_servers"),  # signing on alone serves nobody
+    ],
+)
+def test_a_route_needs_its_sign_on_pool(routes, down_pool, state):
+    pools = {name: pool(name, 1) for name in ("api", "web", "sso")}
+    failover = RegionFailoverRule("proxy", {"www": Service("www", (), ())})
+    balancer = Balancer("eu", tuple(routes), pools, region_failover=failover)
+    status = Status(servers={f"{down_pool}/{down_pool}-1": State.DOWN})
+    assert json.loads(self_report(balancer, status))["state"] == state
+    assert "sso" not in spare_pools(balancer, status)
+    assert not is_bypassed("sso", balancer, status)

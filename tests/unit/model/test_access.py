@@ -1,6 +1,5 @@
 """Sets of networks, compared with the standard library's."""
 
-import ipaddress
 import random
 from ipaddress import ip_address, ip_network
 
@@ -8,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.model import AccessPolicy, BasicAuth
-from gslb.model.access import AccessRule, NetworkSet
+from gslb.model import AccessPolicy, BasicAuth, ForwardAuth
+from gslb.model.access import AccessChange, AccessRule, NetworkSet
 
 # They are few and small, so that they often overlap or touch, also across the families.
 BASES = ("0.0.0.0", "255.255.255.224", "::", "2001:db8::")
@@ -63,7 +62,7 @@ def test_a_client_passes_the_sum_of_two_rules_if_it_passes_both():
 
     def networks() -> NetworkSet:
         prefixes = [f"10.0.0.{rng.randrange(32)}/{rng.randint(27, 32)}" for _ in range(3)]
-        return NetworkSet.of(str(ipaddress.ip_network(one, strict=False)) for one in prefixes)
+        return NetworkSet.of(str(ip_network(one, strict=False)) for one in prefixes)
 
     def rule() -> AccessRule:
         return AccessRule(rng.choice([None, networks()]), rng.choice([NetworkSet(), networks()]))
@@ -72,7 +71,7 @@ def test_a_client_passes_the_sum_of_two_rules_if_it_passes_both():
         first, second = rule(), rule()
         both = first & second
         assert both == second & first
-        for client in ipaddress.ip_network("10.0.0.0/26"):
+        for client in ip_network("10.0.0.0/26"):
             assert both.permits(client) == (first.permits(client) and second.permits(client))
 
 
@@ -81,3 +80,51 @@ def test_a_policy_keeps_its_login_and_gains_the_other_restrictions_of_an_outer_o
     outer = AccessPolicy(office, requires_certificate=True, auth=BasicAuth("users"))
     assert AccessPolicy().within(outer) == AccessPolicy(office, requires_certificate=True)
     assert outer.within(AccessPolicy()) == outer
+
+
+OPEN = AccessPolicy()
+OFFICE = AccessPolicy(AccessRule(NetworkSet.of(["10.0.0.0/8"])))
+NO_ABUSERS = AccessPolicy(AccessRule(deny=NetworkSet.of(["192.0.2.0/24"])))
+PASSWORD = AccessPolicy(auth=BasicAuth("users"))
+SIGN_ON = AccessPolicy(auth=ForwardAuth("sso", "/auth"))
+
+
+def test_a_policy_names_its_restrictions():
+    everything = PASSWORD.within(OFFICE).within(NO_ABUSERS).within(AccessPolicy(None, True))
+    assert list(everything.restrictions) == ["allow", "deny", "client_certificate", "auth"]
+    assert not OPEN.restrictions
+    nobody = OFFICE.within(AccessPolicy(AccessRule(NetworkSet.of(["11.0.0.0/8"]))))
+    assert list(nobody.restrictions) == ["allow"]
+    assert nobody.refusal(ip_address("10.0.0.1"), True) == "forbidden"
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "expected"),
+    [
+        (OFFICE, PASSWORD, True),
+        (PASSWORD, OFFICE, True),
+        (PASSWORD, PASSWORD.within(NO_ABUSERS), True),
+        (PASSWORD, NO_ABUSERS, True),
+        (NO_ABUSERS, NO_ABUSERS, True),
+        (NO_ABUSERS, PASSWORD, False),
+        (OPEN, PASSWORD, False),
+        (OFFICE, PASSWORD.within(OFFICE), False),
+        (PASSWORD, PASSWORD.within(OFFICE), False),
+    ],
+)
+def test_which_policy_may_replace_another(own, other, expected):
+    assert own.may_replace(other) is expected
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "expected"),
+    [
+        (PASSWORD, OPEN, AccessChange.WEAKER),
+        (OPEN, SIGN_ON, AccessChange.STRICTER),
+        (PASSWORD, SIGN_ON, AccessChange.STRICTER),
+        (SIGN_ON, AccessPolicy(auth=ForwardAuth("other-name", "/auth")), None),
+        (SIGN_ON, SIGN_ON.within(OFFICE), AccessChange.STRICTER),
+    ],
+)
+def test_logins_are_compared_by_their_kind(own, other, expected):
+    assert own.change_to(other) is expected

@@ -41,3 +41,28 @@ def test_a_denial_is_new_if_only_the_new_rules_cause_it(tmp_path, old, new):
 def test_a_new_header_denies_nobody(tmp_path):
     edited = "{match: {}, pool: web, response_headers: {set: {X-Release: b}}}"
     assert not may_deny_others(balancer(tmp_path, OPEN), balancer(tmp_path, edited))
+
+
+LOGIN = "auth: {forward: {pool: web, path: /auth}}"
+ALL_BEHIND_LOGIN = f"{{match: {{}}, pool: web, {LOGIN}}}"
+ADMIN_BEHIND_LOGIN = f"{{match: {{path: /admin}}, pool: web, {LOGIN}}}, {OPEN}"
+
+
+@pytest.mark.parametrize(
+    ("old", "path", "is_new"),
+    [
+        (OPEN, b"/admin", True),
+        (ADMIN_BEHIND_LOGIN, b"/orders", True),
+        (ADMIN_BEHIND_LOGIN, b"/admin", False),
+        (ADMIN_BEHIND_LOGIN, b"/ADMIN/", False),
+        (PRIVATE, b"/orders", False),
+        (ONLY_API, b"/orders", False),
+    ],
+)
+def test_a_challenge_is_new_if_the_request_was_served_without_a_login(tmp_path, old, path, is_new):
+    before, after = balancer(tmp_path, old), balancer(tmp_path, ALL_BEHIND_LOGIN)
+    assert may_deny_others(before, after)
+    request = Request(b"GET", WWW, path, b"", b"192.0.2.1")
+    assert is_new is NewDenials(after, {WWW: before}).includes(
+        WWW, request, ip_address("192.0.2.1"), has_certificate=False, is_challenge=True
+    )

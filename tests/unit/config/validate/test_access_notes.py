@@ -210,3 +210,35 @@ def test_the_pools_of_a_split_must_agree_on_streaming(check):
     assert check(pools | {"routes": [split | {"buffer": True}]}) == []
     with pytest.raises(ConfigError, match="these pools differ in `buffer`"):
         check(pools | {"routes": [split]})
+
+
+LOGIN = {"auth": {"forward": {"pool": "other", "path": "/auth"}}}
+NO_LOGIN = {"auth": "none"}
+
+
+@pytest.mark.parametrize(
+    ("written", "expected"),
+    [
+        ([public(path="/admin/*") | LOGIN, public()], "/admin/* is restricted, but /admin is open"),
+        ([public(method="POST"), public(path=ADMIN) | LOGIN, public()], "any client can bypass"),
+        # A restriction that both routes have doesn't replace the other one.
+        ([private(path="/admin/*") | LOGIN, private()], "but /admin is open"),
+        ([private(path="/admin/*") | LOGIN, public() | LOGIN], "but /admin is open"),
+    ],
+)
+def test_a_login_has_the_same_gaps_as_a_list(check, written, expected):
+    [note] = check({"routes": written})
+    assert expected in note
+
+
+def test_a_region_that_lacks_a_login(check):
+    [note] = check(routes(public(path=ADMIN) | LOGIN), routes())
+    assert "nothing restricts /admin and /admin/* in west" in note
+
+
+def test_the_usual_exceptions_from_a_login_get_no_note(check):
+    exceptions = [public("other", path="/oauth2/*") | NO_LOGIN, public(path="/health") | NO_LOGIN]
+    office = private(listener="office")
+    assert not check(
+        {"routes": [*exceptions, office, public(path="/a/*") | LOGIN, public() | LOGIN]}
+    )

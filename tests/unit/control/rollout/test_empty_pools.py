@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.control.rollout.empty_pools import lost_pools
+from gslb.model import AccessPolicy, ForwardAuth
 from tests.support.proxy.proxy_harness import plan_of, pool_of
 
 
@@ -46,3 +47,12 @@ def test_pool_is_lost_only_if_it_had_a_usable_server_before_the_change(
     old, new, dead, failing, expected
 ):
     assert lost_pools(old, new, dead, failing) == expected
+
+
+def test_a_new_sign_on_pool_without_servers_is_lost():
+    old = plan("web")
+    access = AccessPolicy(auth=ForwardAuth("sso", "/auth"))
+    routes = tuple(replace(route, access=access) for route in old.balancer.routes)
+    new = replace(old, balancer=replace(old.balancer, routes=routes))
+    assert lost_pools(old, new, (), ("sso",)) == ("sso",)
+    assert lost_pools(new, new, ("sso",), ("sso",)) == ()

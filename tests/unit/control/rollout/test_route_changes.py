@@ -50,6 +50,7 @@ ADMIN = "routes: [{match: {path: %s}, %s}, {match: {}, pool: web}]"
         "deny: [10.0.0.0/8]",
         ADMIN % ("/admin", "pool: web, allow: [10.0.0.0/8]"),
         ADMIN % ("{regex: /a.*}", "respond: {status: 403}"),
+        ADMIN % ("/admin", "pool: web, auth: {forward: {pool: web, path: /auth}}"),
     ],
 )
 def test_a_region_must_join_a_service_with_the_access_rules_of_its_peers(tmp_path, rule):
