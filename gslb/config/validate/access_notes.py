@@ -9,8 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import replace
+from functools import cached_property
 
 from gslb.balancer.own_address import is_loopback
+from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.router import Router
 from gslb.common.patterns import covering_globs
 from gslb.common.text import some_names
@@ -20,7 +22,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection
 from gslb.config.schema.routes import access_rule
 from gslb.http.request import Request
-from gslb.model import UNIX, Plan, Region, Route, Service
+from gslb.model import UNIX, Balancer, Plan, Region, Route, Service
 from gslb.model.listeners import ALL_NETWORKS
 from gslb.model.regions import is_private
 from gslb.model.units import split_host_port
@@ -120,6 +122,17 @@ class RouteTable:
             routes = ((name, self.route_for(sample, name)) for name in self._services)
             self._by_service[key] = {name: one.pools for name, one in routes if one and one.pools}
         return self._by_service[key]
+
+    def login_route(self, request: Request) -> Route | None:
+        """Return the route of a request if that needs a login, as the proxy would decide it."""
+        router, control = self._proxy
+        route = router.choose(request)
+        return route if route is not None and control.logins(route, request) else None
+
+    @cached_property
+    def _proxy(self) -> tuple[Router[Route], AccessControl]:
+        routes = self._routes
+        return Router(routes, routes), AccessControl(Balancer("", routes, {}), ())
 
     def _matching(self, rule: Route, host: str, path: str) -> Iterator[Route]:
         request = Request(b"GET", host, path.encode(), b"", b"")

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 
 from gslb.common.text import some_names
 from gslb.config.compile.shared_hosts import regions_by_address
@@ -21,6 +22,7 @@ from gslb.control.preflight.models import ServiceTakeover, TakeoverFacts, ZoneSe
 from gslb.control.preflight.takeover import public_tcp_listeners, requested_hosts
 from gslb.control.rollout.models import TargetResult
 from gslb.control.status.cluster_responses import ClusterResponse
+from gslb.http.request import Request
 from gslb.model import OverrideTarget, Plan
 from gslb.model.regions import family_of
 from gslb.steering.restrictions import follows_leader
@@ -162,6 +164,11 @@ class PreflightChecks:
                     if worse := [result for result in failed if _is_worse(result, at_home)]:
                         text = f"{region} ({worse[0].target}) fails for {page}: {worse[0].reason}"
                         yield PreflightFinding(f"response/{region}/{service.name}", text)
+                    elif self._was_challenged(region, host, drill.path, there):
+                        yield Unchecked(
+                            f"{page} in {region}: it needs a login; set the service's `drill.path` "
+                            "to a path with `auth: none`"
+                        )
                     elif failed:
                         body = " and `drill.body`" if drill.body else ""
                         yield Unchecked(
@@ -179,6 +186,15 @@ class PreflightChecks:
                         served.append(page)
             if served:
                 yield Checked(f"{region} serves {some_names(served)}")
+
+    def _was_challenged(
+        self, region: str, host: str, target: str, results: Sequence[TargetResult]
+    ) -> bool:
+        """A redirect to the sign-in page passes the probe, although no server has seen it."""
+        if region not in self._tables or not any(one.ok or one.has_replied for one in results):
+            return False
+        request = Request(b"GET", host, target.encode(), b"", b"")
+        return self._tables[region].login_route(request) is not None
 
     def _may_forward_probe(self, service: str, region: str) -> bool:
         """Our own nodes don't, because the probe is marked as a health check."""
@@ -240,11 +256,15 @@ class PreflightChecks:
 
     # Routes
 
-    def routes(self) -> Outcomes:
-        tables = {
+    @cached_property
+    def _tables(self) -> dict[str, RouteTable]:
+        return {
             name: RouteTable(balancer, self._plan.regions[name], self._plan.services)
             for name, balancer in self._config.balancers.items()
         }
+
+    def routes(self) -> Outcomes:
+        tables = self._tables
         for region in self._receivers:
             if external := {self._region, region} - tables.keys():
                 reason = f"another balancer serves {some_names(external)}"
