@@ -24,6 +24,7 @@ from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import RegionFile
 from gslb.config.schema.short_forms import expand
+from gslb.config.service_routes import add_service_routes
 from gslb.config.validate.child_zones import check_ds_records
 from gslb.config.validate.client_certificates import check_client_certificates
 from gslb.config.validate.config import check_all
@@ -135,9 +136,10 @@ def load(
     folder = ConfigFolder(directory.absolute(), environment, texts)
     main = _validate_document(read_files.pop(MAIN_FILE), ClusterFile, folder)
     regions = [_validate_document(document, RegionFile, folder) for document in read_files.values()]
+    add_service_routes(main, regions)
     config = check_all(main, regions, texts, zones, geo_files=geo_files)
     check_nginx_syntax(main, regions)
-    check_error_pages(regions)
+    check_error_pages(main, regions)
     if main.model is not None:
         check_secrets(main.document, main.model)
     documents = [main.document, *(source.document for source in regions)]

@@ -14,6 +14,7 @@ from gslb.balancer.routing.rewrite import (
     TargetRewrite,
     combined_edits,
     for_any_status,
+    is_success,
 )
 from gslb.balancer.routing.split import PercentSampler, TrafficSplitter
 from gslb.model import HeadEdits, Route, Split
@@ -55,7 +56,11 @@ class RouteActions:
         self.split = TrafficSplitter(action) if isinstance(action, Split) else None
         self.answer: FixedResponse | None = None
         if action is not None and not isinstance(action, Split):
-            self.answer = FixedResponse(action, route.path, for_all, route.pattern)
+            # Such a route has edits of its own only from its service's `http`.
+            both = for_all, route.response_fields
+            if not is_success(action.status):
+                both = for_any_status(for_all), for_any_status(route.response_fields)
+            self.answer = FixedResponse(action, route.path, combined_edits(*both), route.pattern)
         target = TargetRewrite(route.rewrite, route.path) if route.rewrite is not None else None
         edits = HeaderEdits(route.request_fields) if route.request_fields is not None else None
         is_changed = target is not None or edits is not None or route.forward_host

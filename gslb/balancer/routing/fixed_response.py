@@ -21,8 +21,6 @@ from gslb.balancer.routing.rewrite import (
     DESCRIBING,
     HeaderEdits,
     combined_edits,
-    for_any_status,
-    is_success,
     match_path,
     replaced_prefix,
     without_fields,
@@ -133,7 +131,7 @@ class FixedResponse:
     Args:
         action: The redirect or the response.
         route_path: The path of the route. It is a prefix if the redirect replaces the prefix.
-        for_all: The changes to the responses of all routes.
+        for_all: The changes to a response with this status.
         pattern: The regular expression of the route, if it has one.
 
     Attributes:
@@ -158,8 +156,6 @@ class FixedResponse:
         for_all: HeadEdits | None = None,
         pattern: str = "",
     ) -> None:
-        if not is_success(action.status):
-            for_all = for_any_status(for_all)
         edits = without_fields(for_all, DESCRIBING) if for_all is not None else None
         self.status = action.status
         self._location: RedirectLocation | None = None

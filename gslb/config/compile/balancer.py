@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from http import HTTPStatus
 from typing import Any
 
+from gslb.config.compile.identity_fields import identity_fields
 from gslb.config.compile.region_failover import compile_region_failover
 from gslb.config.compile.region_names import authorities
 from gslb.config.files.zone_names import domains_of, hosts_matching
@@ -14,9 +17,11 @@ from gslb.config.schema.match import Regex
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.region import BalancerSection
 from gslb.config.schema.routes import RouteSection, access_rule
+from gslb.config.schema.service_routes import NoRoute, ServiceRoute
 from gslb.model import (
     Balancer,
     ConcurrencyLimit,
+    ForwardAuth,
     Limits,
     NetworkSet,
     Pool,
@@ -30,6 +35,9 @@ from gslb.model import (
     Split,
     Sticky,
 )
+from gslb.model.routes import ErrorPage
+
+_NO_ROUTE_PAGE = ErrorPage(b"text/plain; charset=utf-8", b"no route matches this request\n")
 
 
 def compile_balancer(
@@ -90,7 +98,9 @@ def _client_schemes(
     schemes: dict[str, str] = {}
     for route in routes:
         uses_tls = route.listener in tls_names if route.listener and tls_names else has_tls
-        for pool in set(route.pools) - balancer.tcp_pools:
+        auth = route.access.auth
+        sign_on = (auth.pool,) if isinstance(auth, ForwardAuth) else ()
+        for pool in {*route.pools, *sign_on} - balancer.tcp_pools:
             schemes[pool] = "https" if uses_tls else schemes.get(pool, "http")
     return schemes
 
@@ -106,31 +116,66 @@ def compile_routes(
     """Compile routes into one `Route` for each of their paths.
 
     If a host is a service, the route also matches the service's aliases and the hosts to which the
-    front door redirects its clients.
+    front door redirects its clients. For a service with `http`, only its own routes do.
     """
-    # For each written host, the services whose names it matches.
-    matched: dict[str, list[Service]] = {host: [] for one in sections for host in one.match.hosts}
+    own_hosts = service_hosts(sections, region, services)
+    # For each host in the region's file, the services whose names it matches.
+    matched: dict[str, list[Service]] = {
+        host: []
+        for one in sections
+        if not isinstance(one, ServiceRoute)
+        for host in one.match.hosts
+    }
     for name, service in services.items() if matched else ():
         for host in (hosts_matching(name) - {"*"}) & matched.keys():
-            if region in service.regions:
+            if region in service.regions and name not in own_hosts:
                 matched[host].append(service)
 
-    routes = []
+    hosts_by_section = []
     for section in sections:
         hosts = []
         for host in section.match.hosts:
             hosts.append(host)
-            for service in matched[host]:
-                hosts += [*authorities(service, region, services), *service.aliases]
-        routes += _compile_route(section, hosts)
-    return tuple(routes)
+            if not isinstance(section, ServiceRoute):
+                for service in matched[host]:
+                    hosts += [*authorities(service, region, services), *service.aliases]
+            elif host == section.service:
+                hosts += own_hosts[host]
+        hosts_by_section.append(tuple(dict.fromkeys(hosts)))
+
+    identities = identity_fields(sections, hosts_by_section)
+    return tuple(
+        route
+        for section, hosts, fields in zip(sections, hosts_by_section, identities, strict=True)
+        for route in _compile_route(section, hosts, fields)
+    )
 
 
-def _compile_route(route: RouteSection, hosts: Sequence[str]) -> list[Route]:
+def service_hosts(
+    sections: Sequence[RouteSection], region: Region, services: Mapping[str, Service]
+) -> dict[str, tuple[str, ...]]:
+    """Return the other hosts of each service with `http`: its aliases, and URLs that only it has."""
+    names = {section.service for section in sections if isinstance(section, ServiceRoute)}
+    urls = {
+        name: authorities(service, region, services)
+        for name, service in (services.items() if names else ())
+        if region.name in service.region_names and not service.home
+        if name in names or not service.tcp_pool
+    }
+    users = Counter(host for hosts in urls.values() for host in hosts)
+    hosts: dict[str, tuple[str, ...]] = dict.fromkeys(names, ())
+    for name in names & urls.keys():
+        hosts[name] = *(host for host in urls[name] if users[host] == 1), *services[name].aliases
+    return hosts
+
+
+def _compile_route(
+    route: RouteSection, hosts: tuple[str, ...], identity: tuple[str, ...]
+) -> list[Route]:
     match = route.match
     for_any_path = Route(
         pool=route.pool or "",
-        hosts=tuple(dict.fromkeys(hosts)),
+        hosts=hosts,
         methods=match.method or (),
         conditions=match.conditions,
         action=_compile_action(route),
@@ -149,6 +194,7 @@ def _compile_route(route: RouteSection, hosts: Sequence[str]) -> list[Route]:
         rewrite_location=route.rewrite_location,
         cors=None if route.cors is None else route.cors.rule(),
         error_pages=tuple((int(status), page) for status, page in route.error_pages.items()),
+        identity_fields=identity,
     )
     return [
         replace(for_any_path, pattern=path.text)
@@ -166,6 +212,9 @@ def _compile_action(route: RouteSection) -> Split | Redirect | Respond | None:
         return Split(weights, "" if route.by == "request" else route.by, unweighted)
     if route.redirect is not None:
         return route.redirect.rule()
+    if isinstance(route, NoRoute):
+        page = route.error_pages.get("404", _NO_ROUTE_PAGE)
+        return Respond(HTTPStatus.NOT_FOUND.value, page.body, page.content_type.decode())
     return None if route.respond is None else route.respond.rule()
 
 

@@ -17,6 +17,7 @@ from gslb.edge.dns.zone_builder import STEERED_TYPES, wire_name
 from gslb.edge.dns.zones import Zones
 from gslb.http.request import host_name
 from gslb.model import Region, Service, SharedBytes, Spillover, Zone, closest
+from gslb.model.regions import authority
 from gslb.steering.restrictions import follows_leader, with_fences_of
 
 
@@ -121,7 +122,7 @@ def authorities(
     The first is that of the region's own URL. The others are the names of regions that it replaces
     while they are down.
     """
-    hosts = {service.authority_of(region): None}
+    hosts = {route_host(service.url_of(region)): None}
     for other in service.regions:
         region_name = services.get(_host(service.url_of(other)))
         if (
@@ -129,9 +130,14 @@ def authorities(
             and region_name.home == other.name
             and region.name in region_name.region_names
         ):
-            hosts[service.authority_of(other)] = None
-    # Routes don't support wildcards with ports.
-    return tuple(host_name(host) if host[0] == "*" else host for host in hosts)
+            hosts[route_host(service.url_of(other))] = None
+    return tuple(hosts)
+
+
+def route_host(url: str) -> str:
+    """Return the host by which routes match a URL. They don't support wildcards with ports."""
+    host = authority(url)
+    return host_name(host) if host[0] == "*" else host
 
 
 def direct_addresses(region: Region, services: Mapping[str, Service]) -> tuple[str, ...]:

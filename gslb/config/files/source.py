@@ -2,14 +2,46 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
 from gslb.config.files.yaml_reader import Document
+from gslb.config.schema.cluster import ClusterFile
+from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import BalancerSection, RegionFile
+from gslb.config.schema.routes import RouteSection, RouteSettings
+from gslb.config.schema.service_routes import HttpSection
 from gslb.model.keys import Section
 
 S = TypeVar("S", bound=Section)
+
+
+@dataclass(frozen=True, slots=True)
+class RouteList:
+    """The routes of one service or one region, and where they are written.
+
+    Attributes:
+        path: That of the section with the key `routes`.
+        routes: The routes. Those of a service have the settings of its `http` filled in.
+        service: The name of the service, or "" for a region.
+    """
+
+    document: Document
+    path: KeyPath
+    routes: Sequence[RouteSection]
+    service: str = ""
+    http: HttpSection | None = None
+
+    def path_of(self, index: int) -> KeyPath:
+        return *self.path, "routes", index
+
+    def as_written(self) -> Iterator[tuple[KeyPath, RouteSettings]]:
+        """Yield a service's `http` and each route with their paths, and with only their own keys."""
+        if self.http is not None:
+            yield self.path, self.http
+        for index, route in enumerate(self.http.routes if self.http else self.routes):
+            yield self.path_of(index), route
 
 
 @dataclass(slots=True)
@@ -18,6 +50,9 @@ class Source(Generic[S]):
 
     ``region``, ``pools``, ``zones`` and ``limits`` are the names as written in the file. They
     include invalid entries, so that a reference to one isn't reported as a second error.
+
+    ``route_lists`` has the routes of the services in gslb.yaml. For a balancer, it has those of its
+    services, and then its own. ``unrouted_pools`` are the candidates for its implicit route.
     """
 
     document: Document
@@ -26,11 +61,20 @@ class Source(Generic[S]):
     pools: frozenset[str] = frozenset()
     zones: frozenset[str] = frozenset()
     limits: frozenset[str] = frozenset()
+    route_lists: list[RouteList] = field(default_factory=list)
+    unrouted_pools: frozenset[str] = frozenset()
 
     @property
     def balancer(self) -> BalancerSection | None:
         """The balancer in a region's file, if it has a usable one."""
         return self.model.balancer if isinstance(self.model, RegionFile) else None
+
+
+def all_route_lists(
+    main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]
+) -> list[RouteList]:
+    """Return the routes of each service, and those in each region's file."""
+    return [*main.route_lists, *(one.route_lists[-1] for one in regions if one.route_lists)]
 
 
 @dataclass(frozen=True, slots=True)

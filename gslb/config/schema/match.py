@@ -293,6 +293,16 @@ class MatchSection(Section):
         return tuple(self.paths) or ("*",)
 
     @property
+    def takes_all(self) -> bool:
+        """Whether it matches all requests for its hosts."""
+        is_any_path = not {"*", "/*"}.isdisjoint(self.path_patterns)
+        return is_any_path and not self.method and not self.conditions
+
+    def on(self, host: str) -> MatchSection:
+        """Return the same conditions for this host, unless they name hosts themselves."""
+        return self if self.hosts else self.model_copy(update={"hosts": (host,)})
+
+    @property
     def groups(self) -> list[int]:
         """The number of groups in each path. Only a regular expression has any."""
         paths = self.path_patterns

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from functools import lru_cache
 from typing import Annotated, Any, Literal
@@ -22,12 +22,12 @@ from gslb.balancer.routing.rewrite import (
 )
 from gslb.balancer.routing.split import POOLS_MAX
 from gslb.common.patterns import compile_pattern
-from gslb.config.schema.auth import AuthKey
+from gslb.config.schema.auth import AuthKey, ForwardAuthSection
 from gslb.config.schema.cors import Cors
 from gslb.config.schema.error_pages import ErrorPages
 from gslb.config.schema.limits import LIMITS_MAX
 from gslb.config.schema.match import MatchSection, field_value, plain_path, regex
-from gslb.config.schema.plugins import refusal_at, suggest
+from gslb.config.schema.plugins import KeyPath, refusal_at, suggest
 from gslb.http.request_head import HOST, is_strict_target
 from gslb.http.variables import VARIABLES, ForgeableVariable, HeaderTemplate, UnknownVariable
 from gslb.model import (
@@ -51,7 +51,7 @@ NETWORK_SETS_KEPT = 64
 WEIGHT_MAX = 10_000
 DESTINATIONS = ("pool", "pools", "redirect", "respond")
 # The keys of a route that make sense only if it sends requests to a pool.
-_KEYS_FOR_POOL_ROUTES = (
+KEYS_FOR_POOL_ROUTES = (
     "rewrite",
     "host",
     "rewrite_location",
@@ -332,11 +332,8 @@ def _validate_forward_host(text: str) -> str:
 Weights = Annotated[dict[Name, Annotated[int, Ge(0), Le(WEIGHT_MAX)]], MinLen(1), MaxLen(POOLS_MAX)]
 
 
-class RouteSection(Section):
-    """What happens to requests; the first match applies.
-
-    A route has exactly one of `pool`, `pools`, `redirect` and `respond`.
-    """
+class _RouteTarget(Section):
+    """The keys that only a single route can have."""
 
     match: MatchSection = Field(
         MatchSection(), description="the conditions, which must all hold; `{}`: all requests"
@@ -357,6 +354,11 @@ class RouteSection(Section):
     rewrite: RewriteSection | None = Field(
         None, description="change the path for the server; the query stays"
     )
+
+
+class RouteSettings(Section):
+    """The keys of a route that a service can also set for all its routes."""
+
     host: Annotated[str, AfterValidator(_validate_forward_host), Hint("host")] | None = Field(
         None, description="the Host field for the server; default: the client's"
     )
@@ -426,6 +428,37 @@ class RouteSection(Section):
         ),
     )
 
+    @property
+    def requires_certificate(self) -> bool:
+        return self.client_certificate == "required"
+
+    @property
+    def access(self) -> AccessPolicy:
+        auth = None if self.auth is None else self.auth.rule()
+        return AccessPolicy(access_rule(self.allow, self.deny), self.requires_certificate, auth)
+
+    @property
+    def sign_on(self) -> ForwardAuthSection | None:
+        return None if self.auth is None else self.auth.forward
+
+    def destination_pools(self) -> Iterator[tuple[KeyPath, str]]:
+        """Yield each pool that gets the requests or their copies, with the path of its name."""
+        if self.mirror is not None:
+            yield ("mirror", "pool"), self.mirror.pool
+
+    def pools_named(self) -> Iterator[tuple[KeyPath, str]]:
+        """Like `destination_pools`, but with the pool for single sign-on."""
+        yield from self.destination_pools()
+        if self.sign_on is not None:
+            yield ("auth", "forward", "pool"), self.sign_on.pool
+
+
+class RouteSection(RouteSettings, _RouteTarget):
+    """What happens to requests; the first match applies.
+
+    A route has exactly one of `pool`, `pools`, `redirect` and `respond`.
+    """
+
     @model_validator(mode="after")
     def _validate(self) -> RouteSection:
         written = [key for key in DESTINATIONS if getattr(self, key) is not None]
@@ -435,7 +468,7 @@ class RouteSection(Section):
                 raise refusal("this route has no destination", remedy)
             raise refusal(f"both {written[0]} and {written[1]}", remedy)
         if written[0] in {"redirect", "respond"}:
-            for name in (*_KEYS_FOR_POOL_ROUTES, "by"):
+            for name in (*KEYS_FOR_POOL_ROUTES, "by"):
                 if name in self.model_fields_set:
                     key = type(self).model_fields[name].alias or name
                     raise refusal_at(
@@ -453,17 +486,19 @@ class RouteSection(Section):
         return self
 
     @property
-    def requires_certificate(self) -> bool:
-        return self.client_certificate == "required"
-
-    @property
-    def access(self) -> AccessPolicy:
-        auth = None if self.auth is None else self.auth.rule()
-        return AccessPolicy(access_rule(self.allow, self.deny), self.requires_certificate, auth)
-
-    @property
     def pool_names(self) -> tuple[str, ...]:
         return (self.pool,) if self.pool else tuple(self.pools or ())
+
+    @property
+    def matches_any_host(self) -> bool:
+        return not self.match.hosts
+
+    def destination_pools(self) -> Iterator[tuple[KeyPath, str]]:
+        if self.pool is not None:
+            yield ("pool",), self.pool
+        for name in self.pools or {}:
+            yield ("pools", name), name
+        yield from super().destination_pools()
 
     def _check_url_parts(self) -> None:
         """Ensure that redirects and rewrites use only parts of the URL that the match defines."""
@@ -484,7 +519,7 @@ class RouteSection(Section):
                 f"a path of this route has no group for {{{location.groups}}}",
                 'write each path as an expression with brackets, such as {regex: "/blog/(.*)"}',
             )
-        if location.names_host and not self.match.hosts:
+        if location.names_host and self.matches_any_host:
             remedy = "write the host in match, or the new host in the redirect"
             raise refusal_at(
                 ("redirect",), "this would redirect to any host that a client sends", remedy

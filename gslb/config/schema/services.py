@@ -16,6 +16,7 @@ from gslb.common.patterns import WILDCARDS_MAX
 from gslb.config.schema import plugins
 from gslb.config.schema.match import HostPattern
 from gslb.config.schema.region import ADDRESSES_MAX, Check, RegionFile
+from gslb.config.schema.service_routes import HttpSection
 from gslb.edge.dns.records import TYPES, type_name, type_number
 from gslb.health.checks.http import HttpCheck
 from gslb.model import FrontDoorMode, OutageRule, Policy, WhenAllDown
@@ -111,7 +112,7 @@ class ServiceFrontDoorSection(Section):
         description=(
             "`auto` redirects people who open a page, and forwards all other requests; `redirect` "
             "and `proxy` do only one of them; default: `edge.frontdoor.mode`, but `redirect` for "
-            "a list of download mirrors"
+            "a list of download mirrors, and `proxy` for a service with `auth.forward`"
         ),
     )
 
@@ -287,6 +288,9 @@ class ServiceSection(Section):
             "a wildcard, its host may begin with `*.`, too; default: the region's `url`"
         ),
     )
+    http: HttpSection | None = Field(
+        None, description="its routes and logins in all regions; default: each region's `routes`"
+    )
     frontdoor: ServiceFrontDoorSection = Field(
         ServiceFrontDoorSection(),
         description="whether the front door redirects or forwards: see docs/reference/frontdoor.md",
@@ -364,6 +368,11 @@ class ServiceSection(Section):
             return ()
         return tuple(region for region in self.regions if region not in self.static_claims)
 
+    @property
+    def uses_http(self) -> bool:
+        """Whether its clients need routes, which those of a TCP pool don't."""
+        return self.http is not None or self.tcp_pool is None
+
     def mirrors(self, regions: Mapping[str, RegionFile]) -> list[str]:
         """Return its regions that get only redirects. A path in `urls` makes a region one, too."""
         return [
@@ -374,7 +383,11 @@ class ServiceSection(Section):
 
     def own_mode(self, regions: Mapping[str, RegionFile]) -> FrontDoorMode | None:
         """Return its mode at the front door, or None if that of each edge applies."""
-        return "redirect" if self.mirrors(regions) else self.frontdoor.mode
+        if self.mirrors(regions):
+            return "redirect"
+        # The cookie and the callback URL of single sign-on are for the service's name.
+        has_sign_on = self.http is not None and self.http.has_sign_on
+        return self.frontdoor.mode or ("proxy" if has_sign_on else None)
 
     def is_active_passive(self, regions: Mapping[str, RegionFile]) -> bool:
         """Return whether two regions must never serve it at once."""

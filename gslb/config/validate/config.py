@@ -27,6 +27,7 @@ from gslb.config.schema.services import ServiceSection
 from gslb.config.validate.acme import check_acme
 from gslb.config.validate.restrictions import check_restrictions, check_secondaries
 from gslb.config.validate.routes import check_routes, parts_with_access_rules
+from gslb.config.validate.service_routes import check_service_routes
 from gslb.config.validate.services import check_services
 from gslb.config.validate.tcp_settings import check_tcp_settings
 from gslb.config.validate.urls import has_front_door
@@ -77,18 +78,17 @@ def check_all(
             path: KeyPath = (*path_of(main.document, "services", name), "regions")
             _check_known(main.document, path, service.regions, "region", region_names)
 
-    for source in regions:
-        balancer = source.balancer
-        if balancer is not None and not cluster.secrets.cookie:
-            _check_sessions(source.document, balancer)
-            has_checks = any(service.check is not None for service in cluster.services.values())
-            if len(regions) > 1 or has_front_door(cluster) or has_checks:
-                _check_unsigned_clients(source.document, balancer)
+    if not cluster.secrets.cookie:
+        for source in regions:
+            if source.balancer is not None:
+                _check_sessions(source.document, source.balancer)
+        _check_unsigned_clients(cluster, regions)
     if cluster.node_keys:
         _check_node_keys(main.document, cluster, regions)
     _check_safety(main.document, cluster, region_names)
     _check_service_checks(main.document, cluster, regions)
     check_services(main.document, cluster, regions)
+    check_service_routes(main, regions)
     check_aliases(
         main.document, cluster, [source.model.url for source in regions if source.model is not None]
     )
@@ -112,8 +112,9 @@ def _check_region(
         return
     document = source.document
     if region.balancer is not None:
-        aliases = _services_by_alias(cluster, source.region)
-        _check_balancer(document, region.balancer, source.pools, admins, aliases)
+        _check_balancer(document, region.balancer, source.pools, admins)
+        check_routes(source, _services_by_alias(cluster, source.region))
+        check_tcp_settings(document, region.balancer)
         _check_limits(document, region.balancer, source.limits)
 
     _check_unique(document, ("addresses",), region.addresses, "address")
@@ -252,7 +253,7 @@ def _services_by_alias(cluster: ClusterFile | None, region: str) -> dict[str, st
         alias: name
         for name, service in services.items()
         for alias in service.aliases
-        if region in service.regions
+        if region in service.regions and service.http is None
     }
 
 
@@ -261,7 +262,6 @@ def _check_balancer(
     balancer: BalancerSection,
     pools: frozenset[str],
     admins: Sequence[tuple[str, int]],
-    aliases: Mapping[str, str],
 ) -> None:
     """Check a region's balancer.
 
@@ -270,7 +270,6 @@ def _check_balancer(
         balancer: Its ``balancer`` section.
         pools: The names of all pools, including invalid ones.
         admins: The admin addresses of all nodes.
-        aliases: The result of `_services_by_alias`.
     """
     prefix: KeyPath = ("balancer",)
     listens: list[tuple[KeyPath, str]] = [
@@ -310,8 +309,6 @@ def _check_balancer(
             )
 
     _check_tcp(document, balancer, pools)
-    check_routes(document, balancer, pools, aliases)
-    check_tcp_settings(document, balancer)
 
 
 def _check_tcp(document: Document, balancer: BalancerSection, pools: frozenset[str]) -> None:
@@ -339,22 +336,24 @@ def _check_sessions(document: Document, balancer: BalancerSection) -> None:
             document.add_at(("balancer", "pools", name, "sticky", "domain"), message, remedy)
 
 
-def _check_unsigned_clients(document: Document, balancer: BalancerSection) -> None:
+def _check_unsigned_clients(cluster: ClusterFile, regions: Sequence[Source[RegionFile]]) -> None:
     """Report access rules in a cluster whose nodes can't prove to each other who a client is."""
-    for path, part in parts_with_access_rules(balancer)[:1]:
-        message = (
-            "the nodes share no secret, so this would refuse all requests that an edge or another "
-            "region forwards, and the checks of services"
-        )
-        remedy = "in gslb.yaml write secrets: {cookie: {file: …}}"
-        document.add_at((*path, "allow" if part.allow else "deny"), message, remedy)
+    has_checks = any(service.check is not None for service in cluster.services.values())
+    if len(regions) == 1 and not has_front_door(cluster) and not has_checks:
+        return
+    message = (
+        "the nodes share no secret, so this would refuse all requests that an edge or another "
+        "region forwards, and the checks of services"
+    )
+    reported = set()  # each file once
+    for source in regions:
+        for document, path in parts_with_access_rules(source):
+            if document.file not in reported:
+                reported.add(document.file)
+                document.add_at(path, message, "in gslb.yaml write secrets: {cookie: {file: …}}")
 
 
 def _check_limits(document: Document, balancer: BalancerSection, limits: frozenset[str]) -> None:
-    for index, route in enumerate(balancer.routes):
-        _check_known(
-            document, ("balancer", "routes", index, "limits"), route.limits, "limit", limits
-        )
     for name, pool in balancer.pools.items():
         _check_known(document, ("balancer", "pools", name, "limits"), pool.limits, "limit", limits)
 

@@ -4,20 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gslb.config.files.source import Source
+from gslb.config.files.source import Source, all_route_lists
 from gslb.config.files.yaml_reader import Document
+from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.error_pages import ErrorPages
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import RegionFile
 
 
-def check_error_pages(regions: Sequence[Source[RegionFile]]) -> None:
+def check_error_pages(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]) -> None:
     """Report each page that isn't UTF-8, because all are served as that."""
     for source in regions:
         if source.balancer is not None:
             _check_pages(source.document, ("balancer",), source.balancer.error_pages)
-            for index, route in enumerate(source.balancer.routes):
-                _check_pages(source.document, ("balancer", "routes", index), route.error_pages)
+    for written in all_route_lists(main, regions):
+        for path, part in written.as_written():
+            _check_pages(written.document, path, part.error_pages)
 
 
 def _check_pages(document: Document, path: KeyPath, pages: ErrorPages) -> None:

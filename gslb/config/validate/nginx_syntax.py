@@ -10,12 +10,12 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 
 from gslb.common.patterns import compile_pattern
-from gslb.config.files.source import Source
+from gslb.config.files.source import Source, all_route_lists
 from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.cluster import ClusterFile, FrontDoorSection
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import BalancerSection, RegionFile
-from gslb.config.schema.routes import HeadersSection, RouteSection
+from gslb.config.schema.routes import HeadersSection, RouteSection, RouteSettings
 from gslb.model import RequestLogRule
 
 # nginx.org/en/docs/varindex.html. Before `=`, it is the name of a parameter, such as `?$request_id=`.
@@ -43,8 +43,8 @@ _OURS = {
 }
 _LITERAL = "; a literal $ is %24"
 _FOR_GROUPS = (
-    "write {1} in `to` for a group of the path's `regex`, or let `prefix` replace the beginning of "
-    "the path, as in `match: {path: /old/*}, redirect: {prefix: /new}`"
+    "in `to`, write {path}, or {1} for a group of the path's `regex`; or let `prefix` replace the "
+    "beginning of the path, as in `match: {path: /old/*}, redirect: {prefix: /new}`"
 )
 _find_reference = re.compile(r"\\[1-9]").search
 
@@ -77,8 +77,12 @@ def check_nginx_syntax(main: Source[ClusterFile], regions: Sequence[Source[Regio
     for source in regions:
         if source.balancer is not None:
             _check_proxy(source.document, ("balancer",), source.balancer)
-            for index, route in enumerate(source.balancer.routes):
-                _check_route(source.document, ("balancer", "routes", index), route)
+    for written in all_route_lists(main, regions):
+        for where, part in written.as_written():
+            if isinstance(part, RouteSection):
+                _check_route(written.document, where, part)
+            else:
+                _check_headers(written.document, where, part, groups=0)
 
 
 def _check_proxy(
@@ -110,11 +114,15 @@ def _check_route(document: Document, path: KeyPath, route: RouteSection) -> None
             text = getattr(route.rewrite, key)
             _check_text(document, (*path, "rewrite", key), text, _in_rewrite, groups=in_url)
 
-    for key in ("request_headers", "response_headers"):
-        _check_edits(document, (*path, key), getattr(route, key), groups=groups)
+    _check_headers(document, path, route, groups=groups)
     if route.respond is not None:
         fields = route.respond.headers
         _check_fields(document, (*path, "respond", "headers"), fields, groups=groups)
+
+
+def _check_headers(document: Document, path: KeyPath, part: RouteSettings, *, groups: int) -> None:
+    for key in ("request_headers", "response_headers"):
+        _check_edits(document, (*path, key), getattr(part, key), groups=groups)
 
 
 def _check_edits(

@@ -8,7 +8,7 @@ check`` reports them; nodes start anyway.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 
 from gslb.balancer.own_address import is_loopback
@@ -34,12 +34,13 @@ def check_urls(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]])
     if cluster is None or not has_front_door(cluster):
         return
     _check_schemes(main.document, cluster, regions)
+    redirected = _redirected_services(cluster, regions)
     reported: set[str] = set()  # each service once, since the remedy covers all regions
     for source in regions:
         if source.model is None or source.model.balancer is None:
             continue
         document = source.document
-        index = RouteIndex(source.model.balancer.routes)
+        index = RouteIndex(source.route_lists[-1].routes)
         users: dict[str, list[str]] = {}  # the services at each URL
         hosts: dict[str, list[str]] = {}  # the same, with their aliases
         for name, service in cluster.services.items():
@@ -49,7 +50,18 @@ def check_urls(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]])
                 hosts.setdefault(url, []).extend((name, *service.aliases))
         _check_cookies(source.document, source.model.balancer, hosts)
         for url, names in users.items():
-            for name, other, position in _find_captured_services(index, names):
+            for name, other in _find_unidentified_services(cluster, names, redirected):
+                if name not in reported:
+                    reported.add(name)
+                    message = (
+                        f"clients that the front door redirects to {url} wouldn't get its routes, "
+                        f"because {other} has this URL, too"
+                    )
+                    path = path_of(main.document, "services", name)
+                    remedy = _suggest_own_urls(name, cluster, regions)
+                    main.document.add(main.document.line(*path), message, remedy, path)
+            by_region = [name for name in names if cluster.services[name].http is None]
+            for name, other, position in _find_captured_services(index, by_region):
                 if name in reported:
                     continue
                 reported.add(name)
@@ -66,6 +78,27 @@ def check_urls(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]])
                     _suggest_own_urls(name, cluster, regions),
                     path,
                 )
+
+
+def _redirected_services(cluster: ClusterFile, regions: Sequence[Source[RegionFile]]) -> set[str]:
+    """Return the services whose mode at any front door is not `proxy`."""
+    files = {source.region: source.model for source in regions if source.model is not None}
+    modes = {edge.frontdoor.mode for edge in all_edges(cluster) if edge.frontdoor.listen}
+    return {
+        name
+        for name, service in cluster.services.items()
+        if {service.own_mode(files) or mode for mode in modes} - {"proxy"}
+    }
+
+
+def _find_unidentified_services(
+    cluster: ClusterFile, names: Sequence[str], redirected: Container[str]
+) -> Iterator[tuple[str, str]]:
+    """Yield each service with `http` that is redirected to a URL that it shares, and a sharer."""
+    users = [name for name in names if cluster.services[name].uses_http]
+    for name in users if len(users) > 1 else ():
+        if cluster.services[name].http is not None and name in redirected:
+            yield name, users[users[0] == name]
 
 
 def _check_schemes(
@@ -99,8 +132,9 @@ def _suggest_own_urls(
     answered = (
         "; the edges answer DNS queries for these names" if zone_of(name, cluster.zones) else ""
     )
+    proxy = "Or write `frontdoor: {mode: proxy}`. " if cluster.services[name].http else ""
     return (
-        f"give it URLs of its own: `urls: {{{', '.join(urls)}}}`{answered}. "
+        f"give it URLs of its own: `urls: {{{', '.join(urls)}}}`{answered}. {proxy}"
         "Or, if all clients come by DNS, close the front door: `edge: {frontdoor: {listen: []}}`"
     )
 
@@ -247,11 +281,7 @@ def _find_captured_services(
 
 def takes_all(route: RouteSection) -> bool:
     """Return whether a route matches all requests for its host."""
-    return (
-        not {"*", "/*"}.isdisjoint(route.match.path_patterns)
-        and not route.match.method
-        and not route.match.conditions
-    )
+    return route.match.takes_all
 
 
 def _destination(route: RouteSection) -> tuple[object, ...]:

@@ -1,0 +1,50 @@
+"""Finds the header fields that each route removes, because servers take them for a login.
+
+Single sign-on names the user in fields such as X-Auth-Request-User. A server believes them on any
+path, and by whichever Host the request has come. So they are removed on all routes that can get the
+same hosts as a route with that sign-on, and on all routes to the same pools.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+
+from gslb.config.files.zone_names import hosts_matching
+from gslb.config.schema.routes import RouteSection
+from gslb.config.schema.service_routes import ServiceRoute
+from gslb.http.request import host_name
+
+_Key = tuple[str, str]  # a kind of relation between routes, and a name
+
+
+def identity_fields(
+    routes: Sequence[RouteSection], hosts: Sequence[tuple[str, ...]]
+) -> list[tuple[str, ...]]:
+    """Return the fields for each route of a region, given the hosts that each one matches."""
+    if not any(route.sign_on for route in routes):
+        return [()] * len(routes)
+    fields: dict[_Key, set[str]] = defaultdict(set)
+    sources = []
+    for route, own in zip(routes, hosts, strict=True):
+        gives, takes = _relations(route, own)
+        pools = [("pool", name) for _, name in route.destination_pools()]
+        sources.append(takes + pools)
+        if route.sign_on is not None:
+            for key in gives + pools:
+                fields[key].update(route.sign_on.headers)
+    return [tuple(sorted({name for key in keys for name in fields[key]})) for keys in sources]
+
+
+def _relations(route: RouteSection, hosts: tuple[str, ...]) -> tuple[list[_Key], list[_Key]]:
+    """Return the keys under which a route lists its fields, and those whose fields it gets.
+
+    Two routes can get the same requests if a host of one is equal to or below a host of the other.
+    """
+    if isinstance(route, ServiceRoute):
+        return [("service", route.service)], [("service", route.service)]
+    own = {host_name(host) for host in hosts} or {"*"}
+    above = {pattern for host in own for pattern in hosts_matching(host)}
+    gives = [*(("at", host) for host in own), *(("below", host) for host in above)]
+    takes = [*(("at", host) for host in above), *(("below", host) for host in own)]
+    return gives, takes

@@ -1,0 +1,165 @@
+"""Checks that the routes of a service alone serve its hosts, and that nothing leads around them.
+
+validate/routes.py has the checks that apply to the routes of regions, too.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+
+from gslb.common.text import some_names
+from gslb.config.compile.region_names import route_host
+from gslb.config.files.source import RouteList, Source
+from gslb.config.files.yaml_reader import Document
+from gslb.config.files.zone_names import hosts_matching
+from gslb.config.schema.cluster import ClusterFile
+from gslb.config.schema.config import Config
+from gslb.config.schema.plugins import KeyPath
+from gslb.config.schema.region import RegionFile
+from gslb.config.schema.services import ServiceSection
+from gslb.config.validate.routes import check_route_list
+from gslb.config.validate.urls import has_front_door
+from gslb.config.validate.zones import path_of
+from gslb.http.request import host_name
+from gslb.model import closest
+
+
+def check_service_routes(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]) -> None:
+    """Report the errors in and around the routes of services."""
+    cluster = main.model
+    if cluster is None or not main.route_lists:
+        return
+    for written in main.route_lists:
+        service = cluster.services[written.service]
+        check_route_list(written, dict.fromkeys(service.aliases, written.service))
+        _check_against_service(written, service)
+    for source in regions:
+        if len(source.route_lists) > 1:
+            _check_hosts(main.document, cluster, source)
+            _check_logins(source)
+
+
+def other_balancer_notes(config: Config) -> Iterator[str]:
+    """Note the regions in which the routes of a service have no effect."""
+    affected: dict[frozenset[str], list[str]] = {}
+    balancers = config.balancers
+    for name, service in config.services.items():
+        if service.http and (others := frozenset(service.regions).difference(balancers)):
+            affected.setdefault(others, []).append(name)
+    for others, names in affected.items():
+        yield (
+            f"{some_names(names)}: `http` has no effect in {some_names(others)}, where the balancer "
+            "isn't gslb's. Give that balancer the same routes, access rules and logins"
+        )
+
+
+def _check_against_service(written: RouteList, service: ServiceSection) -> None:
+    """Report routes for the hosts of others, and those that try to lift a rule of the service."""
+    assert service.http is not None
+    document = written.document
+    names = {written.service, *service.aliases}
+    for index, route in enumerate(service.http.routes):
+        path = written.path_of(index)
+        for host in route.match.hosts:
+            if not closest(host, names):
+                message = f"{host} is not a name of this service"
+                remedy = "add it to `aliases`, or leave `host` out to match all its names"
+                document.add_at((*path, "match", "host"), message, remedy)
+        if service.http.requires_certificate and route.client_certificate == "optional":
+            message = "the service requires a client certificate, and no route can lift that"
+            remedy = "move `client_certificate: required` to the routes that need it"
+            document.add_at((*path, "client_certificate"), message, remedy)
+
+
+# Hosts
+
+
+def _check_hosts(document: Document, cluster: ClusterFile, source: Source[RegionFile]) -> None:
+    """Report the services and routes of a region whose hosts the routes of a service would take."""
+    assert source.model is not None
+    local = {name: one for name, one in cluster.services.items() if source.region in one.regions}
+    urls = {
+        name: route_host(service.urls.get(source.region, source.model.url))
+        for name, service in local.items()
+        if service.uses_http
+    }
+    users = Counter(urls.values())
+    by_url = has_front_door(cluster)
+
+    # The services are visited in the order of their routes.
+    owners: dict[str, str] = {}  # by host
+    with_routes = [written.service for written in source.route_lists[:-1]]
+    for name in (*with_routes, *(name for name in urls if local[name].http is None)):
+        service = local[name]
+        path = path_of(document, "services", name)
+        hosts = [name, *service.aliases]
+        url = urls[name]
+        has_own_url = source.region in service.urls
+        if service.http and has_own_url and users[url] > 1:
+            other = next(other for other in urls if urls[other] == url and other != name)
+            message = f"{other} has this URL, too, so its requests can't get this service's routes"
+            document.add_at((*path, "urls", source.region), message, "write another host")
+        elif has_own_url or (users[url] == 1 if service.http else by_url):
+            hosts.append(url)
+
+        for host in hosts:
+            if owner := _owner_of(host, owners):
+                message = f"in {source.region}, the routes of {owner} would serve {host}"
+                remedy = "give this service routes in `http`, too"
+                if service.http or host == url:
+                    remedy = "give the two services names and `urls` that don't overlap"
+                document.add(document.line(*path), message, remedy, path)
+                break
+        if service.http:
+            owners.update(dict.fromkeys(hosts, name))
+
+    own = source.route_lists[-1]
+    for index, route in enumerate(own.routes):
+        for host in route.match.hosts:
+            if owner := _owner_of(host, owners):
+                message = f"only the routes of the service {owner} serve {host}"
+                remedy = "move this route to that service's `http.routes` in gslb.yaml"
+                own.document.add_at((*own.path_of(index), "match", "host"), message, remedy)
+
+
+def _owner_of(host: str, owners: Mapping[str, str]) -> str:
+    """Return a service whose routes match a host, which may have a port; or ""."""
+    patterns = sorted(hosts_matching(host_name(host)) | {host})
+    return next((owners[pattern] for pattern in patterns if pattern in owners), "")
+
+
+# Logins
+
+
+def _check_logins(source: Source[RegionFile]) -> None:
+    """Report the ways to a pool that would bypass the login in front of it.
+
+    A login of a single route counts, too, because its servers can't tell by which Host a request
+    for that path has come.
+    """
+    assert source.balancer is not None
+    guards: dict[str, dict[str, None]] = {}  # by pool, the services that have it behind a login
+    for written in source.route_lists[:-1]:
+        for route in written.routes:
+            for _, pool in route.destination_pools() if route.access.auth else ():
+                guards.setdefault(pool, {})[written.service] = None
+
+    def guard_of(pool: str, beside: str = "") -> str:
+        return next((service for service in guards.get(pool, ()) if service != beside), "")
+
+    def report(document: Document, path: KeyPath, pool: str, guard: str, remedy: str) -> None:
+        message = f"this leads to the pool {pool} of {source.region} without the login of {guard}"
+        document.add_at(path, message, remedy)
+
+    for written in source.route_lists:
+        for index, route in enumerate(written.routes):
+            for key, pool in route.destination_pools() if route.auth is None else ():
+                if guard := guard_of(pool, written.service):
+                    remedy = "give this route an `auth`, or `auth: none` if it is meant to be open"
+                    report(written.document, (*written.path_of(index), *key), pool, guard, remedy)
+
+    for index, listener in enumerate(source.balancer.listen):
+        if guard := guard_of(listener.pool or ""):
+            path = "balancer", "listen", index, "tcp"
+            report(source.document, path, listener.pool or "", guard, "give it a pool of its own")
