@@ -9,20 +9,25 @@ import click
 
 from gslb.cli.answers import EXIT_OK
 from gslb.cli.layout import echo
-from gslb.cli.options import DIRECTORY, FILE, OWN_DIRECTORY
+from gslb.cli.options import CLUSTER_DIRECTORY, DIRECTORY, FILE, OWN_DIRECTORY
 from gslb.common import packaged_data
+from gslb.config.files.texts import MAIN_FILE
+from gslb.config.files.zone_names import nameservers as configured_nameservers
 from gslb.config.load import load, read_text
 from gslb.errors import ConfigError, GslbError
 from gslb.model import Location
 from gslb.steering.geo.database import Database
 from gslb.tools.migration import route53
+from gslb.tools.migration.configured_zone import merge
 from gslb.tools.migration.conversion import ImportedZone, convert
 from gslb.tools.migration.dotless_names import Reading
 from gslb.tools.migration.files import ExistingFolder, config_files
 from gslb.tools.migration.folder import add_to_folder, read_folder, write_files
 from gslb.tools.migration.health_checks import HealthChecks
 from gslb.tools.migration.master_file import read_master_file
+from gslb.tools.migration.matching import RegionMatcher
 from gslb.tools.migration.notes import ImportNotes
+from gslb.tools.migration.regions import Regions
 
 ZONE_BYTES_MAX = 64 << 20
 PLACEHOLDERS = ("192.0.2.1", "192.0.2.2")  # reserved for documentation (RFC 5737)
@@ -33,9 +38,8 @@ PLACEHOLDERS = ("192.0.2.1", "192.0.2.2")  # reserved for documentation (RFC 573
 @click.option(
     "--into",
     type=DIRECTORY,
-    default=OWN_DIRECTORY,
-    show_default=True,
-    help="A new directory, or an existing configuration to add the zone to.",
+    help="A new directory, or an existing configuration to add the zone to [default: config/ in "
+    "the folder of `gslb init`, or else regions/].",
 )
 @click.option(
     "--zone", metavar="NAME", help="The zone of a master file [default: from its SOA record]."
@@ -69,6 +73,26 @@ PLACEHOLDERS = ("192.0.2.1", "192.0.2.2")  # reserved for documentation (RFC 573
     ),
 )
 @click.option(
+    "--region",
+    "chosen",
+    multiple=True,
+    metavar="TARGET=REGION",
+    help=(
+        "Answer with a configured region instead of TARGET, which is an address or a host name in "
+        "a steered record, and may contain *; repeatable."
+    ),
+)
+@click.option(
+    "--new-region",
+    "new",
+    multiple=True,
+    metavar="TARGET[=CITY]",
+    help=(
+        "Create a region for TARGET if no configured one has it. CITY, or LATITUDE,LONGITUDE, is "
+        "its location unless the export has one; repeatable."
+    ),
+)
+@click.option(
     "--accept",
     "accepted",
     multiple=True,
@@ -79,7 +103,7 @@ PLACEHOLDERS = ("192.0.2.1", "192.0.2.2")  # reserved for documentation (RFC 573
 def import_(
     *,
     file: Path,
-    into: Path,
+    into: Path | None,
     zone: str | None,
     dotless: Reading | None,
     nameservers: tuple[str, ...],
@@ -87,6 +111,7 @@ def import_(
     replacements: tuple[str, ...],
     accepted: tuple[str, ...],
     accept_all: bool,
+    **region_options: tuple[str, ...],
 ) -> int:
     """Import a zone from a master file or a Route 53 export.
 
@@ -94,7 +119,10 @@ def import_(
     the answers for a name would differ, nothing is written unless you accept that name. After the
     import, compare the answers: see gslb plan --help.
     """
+    if into is None:
+        into = CLUSTER_DIRECTORY if (CLUSTER_DIRECTORY / MAIN_FILE).exists() else OWN_DIRECTORY
     folder = read_folder(into)
+    matcher = RegionMatcher(folder.targets, **region_options)
     text = _read_file(file)
     notes = ImportNotes(accepted, accept_all=accept_all)
     if text.lstrip()[:1] in {"{", "["}:
@@ -102,9 +130,13 @@ def import_(
         if health_checks:
             checks = route53.read_health_checks(_read_file(health_checks), str(health_checks))
         record_sets = route53.read_record_sets(text, str(file))
-        imported = convert(record_sets, HealthChecks(checks, replacements), folder.regions, notes)
+        regions = Regions(folder.regions, matcher)
+        imported = convert(record_sets, HealthChecks(checks, replacements), regions, notes)
     else:
         imported = read_master_file(file, text, zone, notes, dotless)
+    if imported.name in folder.zones:
+        imported = merge(imported, folder.zones[imported.name], notes)
+    matcher.note_ordinary_records(imported.records, notes)
     if notes.errors:
         for error in notes.errors:
             echo(f"error: {error}", err=True)
@@ -113,8 +145,6 @@ def import_(
         )
     servers = _nameservers(nameservers, imported, folder, notes)
     files = config_files(imported, folder, servers, _location, notes, file.name)
-    for note in notes:
-        echo(f"note: {note}")
     if folder.main:
         config = add_to_folder(into, files)
     else:
@@ -127,11 +157,11 @@ def import_(
                 err=True,
             )
             raise
-    for note in config.zone_notes:
+    for note in (*notes, *config.zone_notes):
         echo(f"note: {note}")
     counts = (
         f"{len(imported.records)} records, {len(imported.services)} services, "
-        f"{len(imported.regions)} regions"
+        f"{len(imported.regions)} {'new ' if folder.targets else ''}regions"
     )
     echo(f"{into} has {imported.name}: {counts}")
     return EXIT_OK
@@ -153,6 +183,12 @@ def _nameservers(
     They come from the ``--nameserver`` options, or else from the existing configuration. Without
     either, they are placeholders with names that the zone doesn't use.
     """
+    if zone.name in folder.zones:
+        if options:
+            raise GslbError(f"--nameserver: {zone.name} has `nameservers` in {MAIN_FILE} already")
+        own = configured_nameservers(folder.zones[zone.name].section, zone.name)
+        return {f"{host}.": () for host in own}
+
     servers: dict[str, tuple[str, ...]] = {}
     for option in options:
         name, equals, address = option.partition("=")

@@ -169,6 +169,7 @@ def config(tmp_path: Path) -> Path:
     checks += [health_check("198.51.100.80", "22222222-2222-2222-2222-222222222222")]
     (tmp_path / "checks.json").write_text(json.dumps({"HealthChecks": checks}))
     options = "--health-checks", tmp_path / "checks.json", "--nameserver", "ns1=192.0.2.53"
+    options += "--new-region", "*=Frankfurt"  # GeoIP doesn't know example addresses
     made = gslb("zone", "import", EXPORT, "--into", tmp_path / "regions", *options)
     assert made.exit_code == 0, made.stderr
     assert gslb("check", "--config", tmp_path / "regions").exit_code == 0
@@ -228,6 +229,7 @@ def test_shares_of_clients_are_no_difference(old, tmp_path):
         "zone",
         "import",
         tmp_path / "weights.json",
+        "--new-region=*=Frankfurt",
         "--into",
         tmp_path / "new",
         "--accept",

@@ -291,11 +291,10 @@ def parse_servers(text: str) -> tuple[tuple[str, int], ...]:
 def parse_site(text: str) -> Site:
     """Parse ``CITY``, ``NAME=CITY`` or ``NAME=LATITUDE,LONGITUDE``."""
     name, has_name, place = (part.strip() for part in text.rpartition("="))
-    if point := _COORDINATES.fullmatch(place):
-        latitude, longitude = map(float, point.groups())
-        if not has_name or abs(latitude) > 90 or abs(longitude) > 180:
+    if _COORDINATES.fullmatch(place):
+        if not has_name:
             raise GslbError(f"{text!r} is not a location: write a city, {COORDINATES_HINT}")
-        site = Site(name, Location(latitude, longitude))
+        site = Site(name, parse_location(place))
     else:
         city = find_city(place)
         name = name if has_name else slug(place.partition(",")[0])
@@ -306,6 +305,17 @@ def parse_site(text: str) -> Site:
             "letters, digits and hyphens, as in eu-west=Dublin"
         )
     return site
+
+
+def parse_location(text: str) -> Location:
+    """Parse ``CITY`` or ``LATITUDE,LONGITUDE``."""
+    point = _COORDINATES.fullmatch(text)
+    if point is None:
+        return find_city(text).location
+    latitude, longitude = map(float, point.groups())
+    if abs(latitude) > 90 or abs(longitude) > 180:
+        raise GslbError(f"{text!r} is not a location: write a city, {COORDINATES_HINT}")
+    return Location(latitude, longitude)
 
 
 def parse_health_path(text: str) -> str:

@@ -36,7 +36,7 @@ class ImportedZone:
 def convert(
     sets: Sequence[RecordSet],
     checks: HealthChecks,
-    existing: Mapping[str, ImportedRegion | None],
+    regions: Regions,
     notes: ImportNotes,
 ) -> ImportedZone:
     """Convert the record sets of one zone.
@@ -44,7 +44,7 @@ def convert(
     Args:
         sets: All record sets of the export.
         checks: The health checks that the record sets refer to.
-        existing: The region names that are already taken, each with its region if it can be reused.
+        regions: Finds and creates the regions of the services.
         notes: Collects what can't be translated exactly.
 
     Raises:
@@ -58,7 +58,6 @@ def convert(
     _report_unknown_routing(sets, notes)
     sets = [record_set for record_set in sets if record_set.values or record_set.alias]
     policies = RoutingPolicies(sets, checks, notes)
-    regions = Regions(existing)
     services = imported_services(policies, regions, notes)
     _note_checks(services, regions.new, notes)
     steered_names = frozenset(policies.names)

@@ -8,9 +8,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from gslb.common.text import one_line
+from gslb.config.files.texts import MAIN_FILE
 from gslb.errors import GslbError
 from gslb.model import Location, Record
+from gslb.model.types import host_name
 from gslb.model.units import format_duration
+from gslb.tools.init.yaml_edit import YamlText
+from gslb.tools.migration.configured_zone import ConfiguredZone
 from gslb.tools.migration.conversion import ImportedZone
 from gslb.tools.migration.health_checks import url_of
 from gslb.tools.migration.notes import ImportNotes
@@ -21,7 +25,6 @@ from gslb.tools.yaml_values import flow
 CLUSTER_MAX = 63  # characters of a cluster's name
 TTL_MIN_S = 5
 HTTP_PORT = 80
-NOWHERE = Location(0.0, 0.0)  # written for a region whose location is unknown
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,16 +33,18 @@ class ExistingFolder:
 
     Attributes:
         main: The text of gslb.yaml.
-        zones: The names of the zones.
+        zones: The zones, by name.
         nameservers: The absolute names of the first zone's name servers.
         regions: The region names that are taken, each with its region if it can be reused.
+        targets: What DNS answers for each region.
         urls: The URLs of the regions.
     """
 
     main: str = ""
-    zones: frozenset[str] = frozenset()
+    zones: Mapping[str, ConfiguredZone] = field(default_factory=dict)
     nameservers: tuple[str, ...] = ()
     regions: Mapping[str, ImportedRegion | None] = field(default_factory=dict)
+    targets: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     urls: frozenset[str] = frozenset()
     has_secondaries: bool = False  # whether the first zone has any
 
@@ -55,7 +60,7 @@ def config_files(
     """Render the configuration files for an imported zone.
 
     Args:
-        zone: The converted zone.
+        zone: The converted zone, which is merged with the folder's if that has it.
         folder: What the target folder already contains.
         nameservers: The addresses of our name servers, by name.
         locate: Looks up the location of an address.
@@ -68,35 +73,52 @@ def config_files(
     Raises:
         GslbError: If the zone can't be added to the folder.
     """
-    if zone.name in folder.zones:
-        raise GslbError(
-            f"the zone {zone.name} is already configured: remove it, "
-            "or choose another directory with --into"
-        )
+    locations = _locations(zone.regions, locate)
     files = {}
     urls = set(folder.urls)
     for name, region in zone.regions.items():
         url = _unused_url(region.targets[0], urls)
         urls.add(url)
-        location = _location_keys(name, region, locate, notes)
-        files[f"{name}.yaml"] = _region_file(name, region, url, location)
+        files[f"{name}.yaml"] = _region_file(name, region, url, _location_keys(locations[name]))
     zone_file = f"{zone.name.replace('/', '-')}.zone"
     files[zone_file] = master_file(zone.name, _with_own_soa(zone, next(iter(nameservers))))
     heading = [
         f"{zone.name} was created by `gslb zone import` from {source}.",
         *(f"- {note}" for note in notes),
     ]
-    zone_lines = [
-        *(line for paragraph in heading for line in _comment_lines(paragraph)),
-        f"{flow(zone.name)}:",
-        f"  nameservers: {flow(nameservers)}    # the edges",
-        f"  file: {flow(zone_file)}",
-    ]
-    service_lines = [
-        line for name, service in zone.services.items() for line in _service_lines(name, service)
-    ]
-    main = _with_entries(folder.main or _new_main(zone.name), "zones", zone_lines)
-    return {**files, "gslb.yaml": _with_entries(main, "services", service_lines)}
+    comments = [line for paragraph in heading for line in _comment_lines(paragraph)]
+    if zone.name in folder.zones:
+        # Its entry in gslb.yaml may be a single line, with no place for comments.
+        files[zone_file] = "".join(f";{line[1:]}\n" for line in comments) + files[zone_file]
+        main = _with_missing_keys(folder.main, "zones", zone.name, {"file": zone_file})
+    else:
+        zone_lines = [
+            *comments,
+            f"{flow(zone.name)}:",
+            f"  nameservers: {flow(nameservers)}    # the edges",
+            f"  file: {flow(zone_file)}",
+        ]
+        main = _with_entries(folder.main or _new_main(zone.name), "zones", zone_lines)
+
+    configured = folder.zones[zone.name].services if zone.name in folder.zones else {}
+    service_lines: list[str] = []
+    for name, service in zone.services.items():
+        if name in configured:
+            main = _with_missing_keys(main, "services", name, _service_keys(service))
+        else:
+            service_lines += _service_lines(name, service)
+    return {**files, MAIN_FILE: _with_entries(main, "services", service_lines)}
+
+
+def _with_missing_keys(main: str, section: str, name: str, keys: Mapping[str, object]) -> str:
+    """Add to a zone or a service in gslb.yaml those keys that it doesn't have."""
+    text = YamlText(MAIN_FILE, main)
+    path = [section, next(key for key in text.names(section) if host_name(key) == name)]
+    written = text.names(*path)
+    for key, value in keys.items():
+        if key not in written:
+            text.append(path, f"{key}: {flow(value)}")
+    return text.text
 
 
 def _new_main(zone: str) -> str:
@@ -154,25 +176,38 @@ def _comment_lines(text: str) -> list[str]:
     )
 
 
+def _service_keys(service: ImportedService) -> dict[str, object]:
+    """Return the keys of one entry of `services`."""
+    steering = service.steering if len(service.regions) > 1 else []
+    # A policy is its name, or a mapping from its name to its options.
+    has_failover = any("failover" in policy for policy in steering)
+    keys: dict[str, object] = {
+        "regions": service.regions,
+        "addresses": service.addresses,
+        "check": service.check,
+        "families": service.families,
+        "steering": steering,
+        "failback": "immediate" if has_failover else None,
+        "by_location": service.by_location,
+        "ttl": {"min": f"{min(service.ttl_s, TTL_MIN_S)}s", "max": format_duration(service.ttl_s)},
+    }
+    return {key: value for key, value in keys.items() if value}
+
+
 def _service_lines(name: str, service: ImportedService) -> Iterator[str]:
     """Yield the YAML lines of one entry of `services`."""
     yield f"{flow(name)}:"
-    yield f"  regions: {flow(service.regions)}"
-    for key in ("addresses", "check", "families"):
-        if getattr(service, key):
-            yield f"  {key}: {flow(getattr(service, key))}"
-    if len(service.regions) > 1:
-        yield from _chain_lines("  steering", service.steering)
-        # A policy is its name, or a mapping from its name to its options.
-        if any("failover" in policy for policy in service.steering):
-            yield "  failback: immediate  # as in Route 53"
-    if service.by_location:
-        yield "  by_location:"
-    for kind, chains in service.by_location.items():
-        yield f"    {kind}:"
-        for code, chain in chains.items():
-            yield from _chain_lines(f"      {flow(code)}", chain)
-    yield f"  ttl: {{min: {min(service.ttl_s, TTL_MIN_S)}s, max: {format_duration(service.ttl_s)}}}"
+    for key, value in _service_keys(service).items():
+        if key == "steering":
+            yield from _chain_lines("  steering", service.steering)
+        elif key == "by_location":
+            yield "  by_location:"
+            for kind, chains in service.by_location.items():
+                yield f"    {kind}:"
+                for code, chain in chains.items():
+                    yield from _chain_lines(f"      {flow(code)}", chain)
+        else:
+            yield f"  {key}: {flow(value)}" + ("  # as in Route 53" if key == "failback" else "")
 
 
 def _chain_lines(key: str, chain: Chain) -> list[str]:
@@ -183,14 +218,27 @@ def _chain_lines(key: str, chain: Chain) -> list[str]:
     return [f"{key}:", *(f"{indent}  - {flow(policy)}" for policy in chain)]
 
 
-def _location_keys(
-    name: str, region: ImportedRegion, locate: Callable[[str], Location | None], notes: ImportNotes
-) -> dict[str, object]:
-    """Return a region's `location` section. If it has none, its targets are looked up in GeoIP."""
-    location = region.location or next(filter(None, map(locate, region.targets)), None)
-    if location is None:
-        notes.add("its location is unknown: set `location` in its file", name)
-        location = NOWHERE
+def _locations(
+    regions: Mapping[str, ImportedRegion], locate: Callable[[str], Location | None]
+) -> dict[str, Location]:
+    """Return the location of each region. If it has none, its targets are looked up in GeoIP."""
+    locations = {}
+    unknown: dict[str, None] = {}
+    for name, region in regions.items():
+        if location := region.location or next(filter(None, map(locate, region.targets)), None):
+            locations[name] = location
+        else:
+            unknown[region.targets[0]] = None
+    if unknown:
+        raise GslbError(
+            f"nothing was written, since the location of {', '.join(unknown)} is unknown: name it "
+            f"for each, as in --new-region {next(iter(unknown))}=Frankfurt"
+        )
+    return locations
+
+
+def _location_keys(location: Location) -> dict[str, object]:
+    """Return a region's `location` section."""
     point: dict[str, object] = {
         "latitude": round(location.latitude, 2),
         "longitude": round(location.longitude, 2),

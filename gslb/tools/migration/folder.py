@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Mapping
+from contextlib import ExitStack
 from pathlib import Path
 
 from gslb.config.files import yaml_reader
@@ -12,6 +13,8 @@ from gslb.config.files.zone_names import nameservers
 from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.errors import ConfigError, ConfigProblem, GslbError
+from gslb.tools.init.host_folders import load_without_secrets
+from gslb.tools.migration.configured_zone import ConfiguredZone
 from gslb.tools.migration.files import ExistingFolder
 from gslb.tools.migration.regions import ImportedRegion
 
@@ -66,9 +69,14 @@ def read_folder(directory: Path) -> ExistingFolder:
     first_zone = next(iter(config.zones), None)
     return ExistingFolder(
         (directory / MAIN_FILE).read_bytes().decode(),
-        frozenset(config.zones),
+        {name: ConfiguredZone(zone, config.services) for name, zone in config.zones.items()},
         tuple(nameservers(config.zones[first_zone], first_zone)) if first_zone else (),
         regions,
+        {
+            name: region.addresses or region.targets
+            for name, region in config.regions.items()
+            if not region.is_mirror
+        },
         frozenset(region.url for region in config.regions.values()),
         has_secondaries=bool(first_zone and config.zones[first_zone].secondaries),
     )
@@ -85,8 +93,7 @@ def add_to_folder(directory: Path, files: Mapping[str, str]) -> Config:
             raise GslbError(f"nothing was written, since {directory / name} already exists")
     directory = directory.absolute()
     try:
-        texts = _WithNewFiles(directory, files)
-        config = load(directory, environment=None, geo_files=False, texts=texts, strict=True)
+        config = load_without_secrets(_WithNewFiles(directory, files), strict=True)
     except ConfigError as error:
         summary = ConfigProblem(
             str(directory),
@@ -101,13 +108,24 @@ def add_to_folder(directory: Path, files: Mapping[str, str]) -> Config:
 
 
 def write_files(directory: Path, files: Mapping[str, str]) -> None:
-    """Write the files in order, each atomically. A replaced file keeps its permissions."""
-    directory.mkdir(parents=True, exist_ok=True)
-    for name, text in files.items():
-        path = (directory / name).resolve()
-        temporary = path.with_name(f".{path.name}.new")
-        if path.exists():
-            temporary.touch(0o600)
-            shutil.copymode(path, temporary)
-        temporary.write_bytes(text.encode())
-        temporary.replace(path)
+    """Write the files, and then put them in place in order. A replaced one keeps its permissions.
+
+    Raises:
+        GslbError: If a file can't be written, as on a full disk.
+    """
+    staged = {}
+    try:
+        with ExitStack() as cleanup:
+            directory.mkdir(parents=True, exist_ok=True)
+            for name, text in files.items():
+                path = (directory / name).resolve()
+                temporary = staged[path] = path.with_name(f".{path.name}.new")
+                cleanup.callback(temporary.unlink, missing_ok=True)
+                if path.exists():
+                    temporary.touch(0o600)
+                    shutil.copymode(path, temporary)
+                temporary.write_bytes(text.encode())
+            for path, temporary in staged.items():
+                temporary.replace(path)
+    except OSError as error:
+        raise GslbError(f"can't write to {directory}: {error.strerror}") from None

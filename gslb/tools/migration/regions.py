@@ -13,6 +13,7 @@ from gslb.model.regions import REGIONS_MAX
 from gslb.model.units import is_address
 from gslb.tools.migration.aws_regions import AWS_REGIONS, region_in
 from gslb.tools.migration.health_checks import ALWAYS_UP, CheckKeys, ImportedCheck
+from gslb.tools.migration.matching import RegionMatcher, Targets
 from gslb.tools.migration.routing_policies import Endpoint
 
 NAME_MAX = 50
@@ -36,12 +37,15 @@ class ImportedRegion:
 class Placement:
     """The region of each endpoint of a service.
 
-    A service in shared AWS regions has its own `addresses` and `check`.
+    A service in shared AWS regions has its own `addresses` and `check`. `matched` lists the
+    endpoints that are in a configured region, whose own health and location replace theirs.
     """
 
     regions: Mapping[Endpoint, str]
     addresses: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     check: CheckKeys | None = None
+    matched: tuple[Endpoint, ...] = ()
+    has_same_balancers: bool = False  # whether all are matched, and neither gslb's nor replaced
 
 
 class Regions:
@@ -49,12 +53,16 @@ class Regions:
 
     Args:
         existing: The region names that are already taken, each with its region if it can be reused.
+        matcher: Finds the configured region of an endpoint that equals none of those.
 
     Attributes:
         new: The regions that have to be written, by name.
     """
 
-    def __init__(self, existing: Mapping[str, ImportedRegion | None]) -> None:
+    def __init__(
+        self, existing: Mapping[str, ImportedRegion | None], matcher: RegionMatcher | None = None
+    ) -> None:
+        self._matcher = matcher or RegionMatcher({})
         self.new: dict[str, ImportedRegion] = {}
         self._existing = existing
         self._by_targets: dict[tuple[str, ...], dict[str, ImportedRegion]] = {}
@@ -70,35 +78,89 @@ class Regions:
             services: The endpoints of each service. An endpoint has at most one condition.
 
         Raises:
-            GslbError: If too many regions are needed.
+            GslbError: If too many regions are needed, or the user has to choose some.
         """
-        sharing = _sharing_aws_regions(services)
+        matched: dict[Endpoint, str] = {}
+        unmatched: dict[Targets, dict[str, None]] = {}
+        for name, endpoints in services.items():
+            for endpoint in endpoints:
+                if region := self.match(endpoint):
+                    matched[endpoint] = region
+                elif not self._equal_region(endpoint):
+                    unmatched.setdefault(endpoint.targets, {})[name] = None
+        self._matcher.refuse_undecided({key: list(names) for key, names in unmatched.items()})
+
+        sharing = _sharing_aws_regions(
+            {name: own for name, own in services.items() if matched.keys().isdisjoint(own)}
+        )
         placements = {name: self._in_aws_regions(services[name]) for name in sharing}
         others = {name: endpoints for name, endpoints in services.items() if name not in placements}
         # Endpoints with a location come first, since the others can reuse a region anywhere.
         ordered = sorted(
             itertools.chain(*others.values()), key=lambda endpoint: endpoint.location is None
         )
-        regions = {endpoint: self._region_of(endpoint) for endpoint in ordered}
+        regions = {one: matched.get(one) or self._region_of(one) for one in ordered}
         for name, endpoints in others.items():
-            placements[name] = Placement({endpoint: regions[endpoint] for endpoint in endpoints})
+            own = {endpoint: regions[endpoint] for endpoint in endpoints}
+            in_configured = {one: matched[one] for one in endpoints if one in matched}
+            addresses = self._partial_addresses(in_configured)
+            has_same_balancers = all(
+                one in matched
+                and self._existing[matched[one]]
+                and not self._matcher.chosen(one.targets)
+                for one in endpoints
+            )
+            placements[name] = Placement(
+                own, addresses, None, tuple(in_configured), has_same_balancers
+            )
         return placements
 
-    def _region_of(self, endpoint: Endpoint) -> str:
-        """Return the name of a matching region, which is created if necessary."""
+    def match(self, endpoint: Endpoint) -> str | None:
+        """Return the configured region that stands for an endpoint, unless one is equal to it."""
+        if chosen := self._matcher.chosen(endpoint.targets):
+            return chosen
+        owners = self._matcher.owners(endpoint.targets)
+        return owners[0] if len(owners) == 1 and not self._equal_region(endpoint) else None
+
+    def _partial_addresses(self, matched: Mapping[Endpoint, str]) -> dict[str, Targets]:
+        """Return a service's addresses in each region of whose addresses it has only some."""
+        used: dict[str, dict[str, None]] = {}
+        for endpoint, region in matched.items():
+            if not self._matcher.chosen(endpoint.targets):
+                used.setdefault(region, {}).update(dict.fromkeys(endpoint.targets))
+        return {
+            region: tuple(targets)
+            for region, targets in used.items()
+            if not self._matcher.is_whole(region, tuple(targets))
+        }
+
+    def _equal_region(self, endpoint: Endpoint) -> str | None:
+        """Return a region with the targets, the check and the location of an endpoint."""
         check = _check_options(endpoint)
-        same_targets = self._by_targets.setdefault(endpoint.targets, {})
-        for name, region in same_targets.items():
+        for name, region in self._by_targets.get(endpoint.targets, {}).items():
             location_matches = endpoint.location is None or _is_same_point(
                 endpoint.location, region.location
             )
             if location_matches and region.check == check and region.is_cname == endpoint.is_cname:
                 return name
+        return None
+
+    def _region_of(self, endpoint: Endpoint) -> str:
+        """Return the name of an equal region, which is created if necessary."""
+        if name := self._equal_region(endpoint):
+            return name
+        same_targets = self._by_targets.setdefault(endpoint.targets, {})
         if endpoint.label in AWS_REGIONS:
             aws_region = endpoint.label
         else:
             aws_region = region_in(endpoint.targets[0])
-        location = endpoint.location or AWS_REGIONS.get(aws_region)
+        location = (
+            endpoint.location
+            or AWS_REGIONS.get(aws_region)
+            or next((one.location for one in same_targets.values() if one.location), None)
+            or self._matcher.location(endpoint.targets)
+        )
+        check = _check_options(endpoint)
         region = ImportedRegion(endpoint.targets, check, endpoint.is_cname, location)
         name = self._add_region(endpoint.label or aws_region or endpoint.targets[0], region)
         same_targets[name] = region

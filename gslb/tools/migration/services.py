@@ -12,6 +12,7 @@ from gslb.model.units import is_address
 from gslb.steering.engine import ADDRESSES_MAX
 from gslb.steering.region_rules import CONTINENTS
 from gslb.tools.migration.health_checks import CheckKeys, UnknownCheck
+from gslb.tools.migration.matched_services import OWN_HEALTH, report_changes, service_check
 from gslb.tools.migration.notes import ImportNotes
 from gslb.tools.migration.regions import Placement, Regions
 from gslb.tools.migration.routing_policies import (
@@ -62,7 +63,7 @@ def imported_services(
         ipv6 = _family_routes(name, "AAAA", policies, notes)
         both = _both_families(name, ipv4, ipv6, notes)
         if both:
-            routes[name] = _with_one_check(name, both, notes)
+            routes[name] = _with_one_check(name, both, regions, notes)
             families[name] = "ipv4" if not ipv6 and _has_host_names(ipv4.values()) else ""
         else:
             notes.add_difference(name, "its records lead to no addresses", "it is left out")
@@ -194,7 +195,7 @@ def _has_host_names(routes: Iterable[TierList]) -> bool:
 # Health checks
 
 
-def _with_one_check(name: str, routes: Routes, notes: ImportNotes) -> Routes:
+def _with_one_check(name: str, routes: Routes, regions: Regions, notes: ImportNotes) -> Routes:
     """Reduce the conditions of each endpoint to at most one check, since a region has only one."""
     # With a single endpoint, no answer depends on health, so there is nothing to report.
     has_choice = len(_endpoints(routes)) > 1
@@ -202,6 +203,9 @@ def _with_one_check(name: str, routes: Routes, notes: ImportNotes) -> Routes:
     def with_one_check(endpoint: Endpoint) -> Endpoint:
         unknown = [check for check in endpoint.conditions if isinstance(check, UnknownCheck)]
         checks = [check for check in endpoint.conditions if not isinstance(check, UnknownCheck)]
+        if unknown and regions.match(endpoint):
+            notes.add(OWN_HEALTH, name)
+            unknown = []
         for condition in unknown if has_choice else ():
             notes.add_difference(
                 name,
@@ -271,7 +275,8 @@ def _convert_service(
             chains.setdefault(scope.kind, {})[scope.code] = _policy_chain(steering, regions)
 
     if any(
-        _needs_fence(routes[scope], steering, regions) for scope, steering in by_location.items()
+        _needs_fence(routes[scope], steering, regions, placement)
+        for scope, steering in by_location.items()
     ):
         effect = (
             "clients get only the records of their state, their country, "
@@ -280,13 +285,20 @@ def _convert_service(
         notes.add(f"it has a `fence`: {effect}. They fail over among these, as at Route 53", name)
         chain = [{"fence": _fence_options(by_location)}, *chain]
 
+    check = placement.check
+    if placement.matched:
+        report_changes(name, placement, notes)
+        check = service_check(name, placement, notes)
     ttl_s = min(endpoint.ttl_s for endpoint in _endpoints(routes))
-    return ImportedService(regions, ttl_s, chain, chains, placement.addresses, placement.check)
+    return ImportedService(regions, ttl_s, chain, chains, placement.addresses, check)
 
 
-def _needs_fence(routes: Sequence[TierList], steering: _Steering, regions: Sequence[str]) -> bool:
+def _needs_fence(
+    routes: Sequence[TierList], steering: _Steering, regions: Sequence[str], placement: Placement
+) -> bool:
     """Return whether gslb, unlike Route 53, could fail over to the regions of another location."""
-    return len(steering.regions) < len(regions) and any(route.can_fail for route in routes)
+    can_fail = bool(placement.matched) or any(route.can_fail for route in routes)
+    return len(steering.regions) < len(regions) and can_fail
 
 
 def _fence_options(by_location: Mapping[GeoScope, _Steering]) -> dict[str, object]:

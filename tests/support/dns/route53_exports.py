@@ -57,8 +57,13 @@ def health_check(endpoint, number=None, **config):
     }
 
 
-def run_import(folder, records, checks=(), *options, zone=ZONE):
-    """Runs `gslb zone import` into folder/regions; returns click's result. `checks` None: without --health-checks."""
+def run_import(folder, records, checks=(), *options, zone=ZONE, into="regions", city="Reykjavik"):
+    """Runs `gslb zone import` into folder/`into`; returns click's result. `checks` None: without --health-checks.
+
+    Any target may become a new region in `city`, unless that is None: GeoIP doesn't know example addresses.
+    """
+    if city:
+        options = (*options, "--new-region", f"*={city}")
     soa = record(
         zone, "ns-1.awsdns-1.com. hostmaster.example.net. 1 7200 900 1209600 86400", kind="SOA"
     )
@@ -71,7 +76,7 @@ def run_import(folder, records, checks=(), *options, zone=ZONE):
         "import",
         str(folder / "export.json"),
         "--into",
-        str(folder / "regions"),
+        str(folder / into),
         *options,
     ]
     return CliRunner().invoke(cli, args, catch_exceptions=False)

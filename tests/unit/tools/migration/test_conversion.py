@@ -7,6 +7,7 @@ from gslb.model import Record
 from gslb.tools.migration.conversion import convert
 from gslb.tools.migration.health_checks import HealthChecks
 from gslb.tools.migration.notes import ImportNotes
+from gslb.tools.migration.regions import Regions
 from gslb.tools.migration.route53 import RecordSet, read_record_sets
 from tests.support.dns.route53_exports import alias, record
 
@@ -18,7 +19,7 @@ def converted(*sets):
     """The zone, and its errors and notes."""
     notes = ImportNotes()
     servers = RecordSet(ZONE, "NS", 900, ("ns-1.awsdns-1.com.",))
-    conversion = convert([SOA, servers, *sets], HealthChecks({}), {}, notes)
+    conversion = convert([SOA, servers, *sets], HealthChecks({}), Regions({}), notes)
     assert conversion.name == ZONE
     return conversion, [*(f"error: {error}" for error in notes.errors), *notes]
 

@@ -76,10 +76,9 @@ def test_the_loader_accepts_the_generated_configuration(tmp_path):
         Record("*.apps.example.com", "A", 60, "192.0.2.7"),
     ]
     zone = ImportedZone(ZONE, records, services, regions)
-    write_files(
-        tmp_path,
-        config_files(zone, ExistingFolder(), {"ns1": ("192.0.2.53",)}, lambda _: None, notes, "x"),
-    )
+    servers = {"ns1": ("192.0.2.53",)}
+    files = config_files(zone, ExistingFolder(), servers, lambda _: Location(50, 8), notes, "x")
+    write_files(tmp_path, files)
     config = load(tmp_path, environment=None, geo_files=False)
     assert list(config.services) == list(services)
     assert config.services["www.example.com"].steering[0].weights == {"eu": 3}

@@ -80,7 +80,7 @@ def test_every_line_of_a_handwritten_file_stays(tmp_path, folder, main):
 @pytest.mark.parametrize(
     ("more", "zone", "options", "message"),
     [
-        ({}, "example.com", (), "the zone example.com is already configured"),
+        ({}, "example.com", ("--nameserver", "ns1=192.0.2.53"), "has `nameservers` in gslb.yaml"),
         ({"example.org.zone": "mine"}, SECOND, (), "already exists"),
         ({}, SECOND, ("--nameserver", "ns1=nonsense"), "nothing was written"),
         (
