@@ -23,6 +23,7 @@ _SHA_CRYPT = re.compile(
 _FIXED_COST = re.compile(
     rb"\$(?:apr1|1)\$[./A-Za-z0-9]{0,8}\$[./A-Za-z0-9]{22}|\{SHA\}[+/A-Za-z0-9]{27}="
 )
+_CONTROL = re.compile(rb"[\x00-\x1f\x7f]")
 _DES_CRYPT = re.compile(rb"[./A-Za-z0-9]{13}")
 
 
@@ -75,7 +76,7 @@ def parse_users(data: bytes) -> PasswordFile:
             continue
         name, colon, rest = line.partition(b":")
         hashed = rest.partition(b":")[0]
-        if not name or not colon or b"\0" in line:
+        if not name or not colon or _CONTROL.search(name):
             remedy = "write name:hash in UTF-8, or begin a comment with #"
             bad_lines.append(BadLine(number, "this is not a user with a password", remedy))
         elif (first := first_lines.setdefault(name, number)) != number:

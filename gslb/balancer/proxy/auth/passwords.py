@@ -52,7 +52,8 @@ class Verdict(Enum):
 
     ADMITTED = auto()
     WRONG = auto()  # or missing
-    BUSY = auto()  # they can't be checked now: too many logins wait, or the file can't be read
+    BUSY = auto()  # too many logins wait, which any client can cause
+    UNAVAILABLE = auto()  # the file can't be read, or the hashing process has failed
 
 
 @dataclass(eq=False, slots=True)
@@ -127,13 +128,9 @@ class PasswordChecker:
     Args:
         limit_log: Is told about logins that are refused as BUSY.
         clock: Returns the monotonic time in seconds.
-
-    Attributes:
-        hash_count: How many hashes have been computed.
     """
 
     def __init__(self, limit_log: LimitLog, clock: Callable[[], float]) -> None:
-        self.hash_count = 0
         self._limit_log = limit_log
         self._clock = clock
         self._files: dict[str, _FileUsers] = {}
@@ -174,7 +171,7 @@ class PasswordChecker:
             return Verdict.WRONG
         users = self._files.get(auth.file)
         if users is None:
-            return Verdict.BUSY
+            return Verdict.UNAVAILABLE
         if not users.hashes:
             return Verdict.WRONG
 
@@ -244,7 +241,7 @@ class PasswordChecker:
                     self._has_work.clear()
                     await self._has_work.wait()
                 login = self._queue.pop(0)
-                verdict = Verdict.BUSY
+                verdict = Verdict.UNAVAILABLE
                 try:
                     verdict = await self._judge(login, hasher)
                 finally:
@@ -255,7 +252,6 @@ class PasswordChecker:
     async def _judge(self, login: _Login, hasher: Hasher) -> Verdict:
         """Hash a password, and remember the result."""
         matches, cpu_s = await hasher.verify(login.password, login.hashed)
-        self.hash_count += 1
         if not matches or login.is_decoy:
             self._rested_at = max(self._rested_at, self._clock() - cpu_s - GUESSING_BURST_S)
             self._rested_at += cpu_s / GUESSING_SHARE
@@ -289,11 +285,6 @@ class PasswordChecker:
         # Each request goes on in a callback of its own, so that none runs within another's `check`.
         for wait in login.waits:
             asyncio.get_running_loop().call_soon(_deliver, login, wait, verdict)
-
-
-def user_name(authorization: bytes) -> bytes:
-    """Return the name that a client has sent, or b"". It may contain any byte but NUL."""
-    return _credentials(authorization)[0]
 
 
 def _credentials(authorization: bytes) -> tuple[bytes, bytes]:

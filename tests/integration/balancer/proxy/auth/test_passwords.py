@@ -13,7 +13,7 @@ import pytest
 
 from gslb.balancer.proxy.auth import passwords
 from gslb.balancer.proxy.auth.hasher import Hasher, HashResult
-from gslb.balancer.proxy.auth.passwords import PasswordChecker, Verdict, Wait, user_name
+from gslb.balancer.proxy.auth.passwords import PasswordChecker, Verdict, Wait
 from gslb.common.limit_log import LimitLog
 from gslb.model import BasicAuth
 from gslb.model.passwords import parse_users
@@ -104,13 +104,13 @@ async def test_the_hashes_of_htpasswd_and_openssl_are_verified(site):
         assert await site.log_in(name, b"!" + password[1:]) is Verdict.WRONG, line
 
 
-async def test_parallel_first_requests_cost_one_hash_and_later_ones_none(site):
+async def test_parallel_first_requests_cost_one_hash_and_later_ones_none(site, hashes):
     first = [site.log_in("ada", "secret") for _ in range(50)]
     assert set(await asyncio.gather(*first)) == {Verdict.ADMITTED}
     assert site.log_in("ada", "secret").result() is Verdict.ADMITTED
     assert await site.log_in("ada", "outdated") is Verdict.WRONG
     assert site.log_in("ada", "outdated").result() is Verdict.WRONG
-    assert site.checker.hash_count == 2
+    assert len(hashes) == 2
 
 
 async def test_another_client_cannot_try_passwords_against_a_remembered_login(site):
@@ -156,11 +156,15 @@ async def test_what_needs_no_hash_is_answered_at_once(site):
     site.write(b"# nobody\n")
     assert site.log_in("ada", "secret").result() is Verdict.WRONG
     site.checker.set_users({})
-    assert site.log_in("ada", "secret").result() is Verdict.BUSY
-    assert user_name(b"bAsIc   " + token.rstrip(b"=")) == b"ada"
+    assert site.log_in("ada", "secret").result() is Verdict.UNAVAILABLE
 
 
-async def test_a_cancelled_wait_gets_no_verdict_and_costs_no_hash(site):
+async def test_the_scheme_may_have_any_case_and_the_padding_may_be_missing(site):
+    value = authorization("ada", "secret").replace(b"Basic", b"bAsIc  ").rstrip(b"=")
+    assert await site.send(value) is Verdict.ADMITTED
+
+
+async def test_a_cancelled_wait_gets_no_verdict_and_costs_no_hash(site, hashes):
     verdicts = []
     waits = [
         site.checker.check(AUTH, authorization("ada", password), client(0), verdicts.append)
@@ -172,7 +176,7 @@ async def test_a_cancelled_wait_gets_no_verdict_and_costs_no_hash(site):
         wait.cancel()
     assert await staying is Verdict.ADMITTED
     assert not verdicts
-    assert site.checker.hash_count == 1
+    assert len(hashes) == 1
 
 
 async def test_guessing_gets_only_its_share_and_keeps_no_user_out(site, hashes, caplog):
@@ -191,18 +195,18 @@ async def test_guessing_gets_only_its_share_and_keeps_no_user_out(site, hashes, 
     assert site.log_in("ada", "secret").result() is Verdict.ADMITTED
 
 
-async def test_a_first_login_overtakes_the_guessers(site):
+async def test_a_first_login_overtakes_the_guessers(site, hashes):
     for number in range(3000):
         site.log_in(f"name {number}", "guess", number % 200)
     assert await site.log_in("bob", "hunter2", 501) is Verdict.ADMITTED
-    assert site.checker.hash_count <= 3
+    assert len(hashes) <= 3
 
 
-async def test_a_user_overtakes_a_guesser_behind_the_same_address(site):
+async def test_a_user_overtakes_a_guesser_behind_the_same_address(site, hashes):
     for number in range(3000):
         site.log_in("ada", f"guess {number}")
     assert await site.log_in("bob", "hunter2") is Verdict.ADMITTED
-    assert site.checker.hash_count <= passwords.WAITING_PER_NAME_MAX + 1
+    assert len(hashes) <= passwords.WAITING_PER_NAME_MAX + 1
 
 
 async def test_a_whole_company_can_log_in_at_once_from_one_address(site, hashes):
@@ -237,3 +241,16 @@ async def test_a_killed_process_is_replaced(site):
     os.kill(process, signal.SIGKILL)
     await until(lambda: process not in children())
     assert await site.log_in("bob", "hunter2") is Verdict.ADMITTED
+
+
+async def test_a_process_that_dies_during_a_hash_admits_nobody(site, hashes, failures):
+    others = children()
+    await site.log_in("ada", "secret")
+    (process,) = children() - others
+    os.kill(process, signal.SIGSTOP)
+    login = site.log_in("bob", "hunter2")
+    await until(lambda: len(hashes) == 2)
+    os.kill(process, signal.SIGKILL)
+    assert await login is Verdict.UNAVAILABLE
+    assert await site.log_in("bob", "hunter2") is Verdict.ADMITTED
+    assert failures.pop()
