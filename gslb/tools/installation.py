@@ -19,14 +19,22 @@ from pathlib import Path
 
 from gslb.admin import client
 from gslb.admin.unix_socket import installed_sockets
-from gslb.config.files.credentials import added_credentials, credentials_of, trust_findings
+from gslb.config.files.credentials import (
+    added_credentials,
+    added_users,
+    credentials_of,
+    trust_findings,
+    users_in,
+)
 from gslb.config.files.deploy_keys import read_public_keys
+from gslb.config.files.password_files import password_files
 from gslb.config.files.source import KeyChecks
 from gslb.config.files.texts import MAIN_FILE, ConfigTexts
 from gslb.config.load import load
 from gslb.control.rollout.models import KEY_PREFIX
 from gslb.errors import ConfigError, GslbError
 from gslb.model.findings import accept_option, unaccepted
+from gslb.model.passwords import parse_users
 from gslb.tools.credentials import public_key_of
 from gslb.tools.init import redis_files
 from gslb.tools.init.host_folders import ADMIN_CERTIFICATE, NODE_KEY
@@ -206,9 +214,15 @@ def refuse_new_credentials(
         for file, installed in replaced.items()
         if value.encode() in files[file] and value.encode() not in installed
     }
-    if MAIN_FILE in replaced:
+    for file, installed in replaced.items():  # only a password file has lines that are users
+        names.update(added_users([parse_users(installed).users], [parse_users(files[file]).users]))
+    if any(file.endswith(".yaml") for file in replaced):
         with contextlib.suppress(ConfigError):
-            names.update(added_credentials(load(CONFIG_DIRECTORY, environment={}), offered))
+            current = load(CONFIG_DIRECTORY, environment={})
+            if MAIN_FILE in replaced:
+                names.update(added_credentials(current, offered))
+            old, new = (users_in(password_files(one)) for one in (current, offered))
+            names.update(added_users(old, new))
     is_installed = (CONFIG_DIRECTORY / NODE_KEY).exists()
     if is_installed and {*read_public_keys(folder)} - _installed_deploy_keys():
         names.add("deploy-key")

@@ -3,19 +3,28 @@
 There is no list of revoked ones. Instead, a credential that a node doesn't trust now is a finding,
 wherever it comes from: a new revision, a rollback, or an older folder. And a trial keeps the
 credentials of the confirmed revision, so that a failed apply neither grants nor revokes anything.
+
+The users in a password file differ in one way: a node follows the file by itself, so an edit on its
+host needs no confirmation. An old user can return in two other ways, which are both findings: a revision
+names a file that the node doesn't use now, or an installation replaces the file. A trial uses the files
+of its own routes, which would otherwise admit nobody.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from hashlib import blake2b
+from pathlib import Path
 from typing import NamedTuple
 
+from gslb.config.files.password_files import password_files, read_password_file
 from gslb.config.schema.config import Config
 from gslb.model.findings import TRUST, ConfigFinding
+from gslb.model.passwords import Users
 
-LOCKOUT = "lockout"  # the kind of the finding that operators lose their access
+LOCKOUT = "lockout"  # the kind of the finding that operators or users lose their access
 
 
 class Credential(NamedTuple):
@@ -56,12 +65,27 @@ def credentials_of(config: Config) -> Iterator[Credential]:
 
 def fingerprints_of(config: Config) -> tuple[str, ...]:
     """Return what identifies the credentials of a configuration, without revealing them."""
-    return tuple(sorted({credential.fingerprint for credential in credentials_of(config)}))
+    files = (Credential("password-file", path) for path in password_files(config))
+    return tuple(sorted({one.fingerprint for one in (*credentials_of(config), *files)}))
 
 
 def added_credentials(old: Config, new: Config) -> list[str]:
     """Return the names of the credentials that only `new` trusts."""
     return sorted({name for name, _ in {*credentials_of(new)} - {*credentials_of(old)}})
+
+
+def added_users(old: Iterable[Users], new: Iterable[Users]) -> list[str]:
+    """Return the names of the credentials that only `new` has: new users, and other passwords."""
+    known = {entry for users in old for entry in users.hashes.items()}
+    names = {entry[0] for users in new for entry in users.hashes.items() if entry not in known}
+    return sorted(f"user/{name.decode(errors='backslashreplace')}" for name in names)
+
+
+def users_in(paths: Iterable[str]) -> Iterator[Users]:
+    """Yield the users that these password files have now, if they can be read."""
+    for path in paths:
+        with suppress(ValueError):
+            yield read_password_file(path).users
 
 
 def trust_findings(names: Iterable[str]) -> list[ConfigFinding]:
@@ -72,12 +96,27 @@ def trust_findings(names: Iterable[str]) -> list[ConfigFinding]:
     ]
 
 
-def credential_findings(old: Config, new: Config) -> list[ConfigFinding]:
-    """Return the credentials that a change would add, and whether it locks out all operators."""
+def credential_findings(old: Config, new: Config, region: str = "") -> list[ConfigFinding]:
+    """Return the credentials that a change would add, and whom it would lock out.
+
+    A region's node passes its `region`, since only it can read the password files.
+    """
     findings = trust_findings(added_credentials(old, new))
     if _has_operator(old) and not _has_operator(new):
         findings.append(ConfigFinding.of(LOCKOUT, "all", text="no token could operate the cluster"))
-    return findings
+    return findings + _user_findings(password_files(old, region), password_files(new, region))
+
+
+def _user_findings(old_paths: set[str], new_paths: set[str]) -> list[ConfigFinding]:
+    findings = []
+    added = []
+    for path in sorted(new_paths - old_paths):
+        try:
+            added.append(read_password_file(path).users)
+        except ValueError as error:
+            text = f"nobody could log in: {error}"
+            findings.append(ConfigFinding.of(LOCKOUT, "users", Path(path).name, text=text))
+    return findings + trust_findings(added_users(users_in(old_paths), added) if added else ())
 
 
 def _has_operator(config: Config) -> bool:

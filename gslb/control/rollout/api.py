@@ -179,7 +179,7 @@ class RolloutApi(Component):
             raise ChangeRefused("this node no longer has the files of this version", 404)
         config, _ = await plans.read(Revision(sent.version, packed, sent.manifest))
 
-        findings = credentials.credential_findings(plans.config, config)
+        findings = credentials.credential_findings(plans.config, config, self._context.region)
         findings += _lockout(token_of(request), config)
         if not manifest.is_rollback:
             findings += await client_findings(plans, config)

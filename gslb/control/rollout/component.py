@@ -437,7 +437,9 @@ class Rollout(Component):
         try:
             config, _ = await self.plans.read(candidate.revision)
             self.check_addresses(config)
-            findings = credentials.credential_findings(self.plans.config, config)
+            findings = credentials.credential_findings(
+                self.plans.config, config, self._context.region
+            )
             if not manifest.is_rollback:  # an emergency must not wait for probes and questions
                 findings += await client_findings(self.plans, config)
                 findings += await self._precheck.findings(config)
@@ -612,7 +614,9 @@ class Rollout(Component):
             self.check_addresses(config)
         if transitions.needs_trust_check(self.plans.revisions):
             accepted = manifest_of(self.plans.revisions.active.manifest).accepted
-            findings = credentials.credential_findings(self.plans.config, config)
+            findings = credentials.credential_findings(
+                self.plans.config, config, self._context.region
+            )
             if listed := unaccepted(findings, accepted):
                 text = "; ".join(finding.text for finding in listed)
                 raise self._error(
@@ -761,7 +765,7 @@ class Rollout(Component):
         target = self.rollback_target()
         config = self._configs.get(target.version) or (await self.plans.read(target))[0]
         self.check_addresses(config)
-        findings = credentials.credential_findings(self.plans.config, config)
+        findings = credentials.credential_findings(self.plans.config, config, self._context.region)
         if target != self.plans.revisions.confirmed and (listed := unaccepted(findings, accepted)):
             text = "; ".join(finding.text for finding in listed)
             option = accept_option(listed, accepted)

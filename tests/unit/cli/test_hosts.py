@@ -12,11 +12,12 @@ from gslb.admin import client
 from gslb.admin.access_file import Access
 from gslb.config.files.deploy_keys import read_public_keys
 from gslb.config.load import load
-from gslb.errors import ConfigError
+from gslb.errors import ConfigError, GslbError
 from gslb.tools import installation
 from gslb.tools.init.host_folders import ClusterFolder
 from gslb.tools.init.yaml_edit import YamlText
 from tests.support.config.config_file import ConfigFile
+from tests.support.proxy.passwords import sha1_line
 from tests.unit.cli.cluster_folder import MAIN, export, gslb, rollout_overview, snapshot
 
 PARIS = "--region Paris 203.0.113.80 10.0.0.1:8000"
@@ -347,6 +348,29 @@ def test_install_refuses_an_older_folder_and_names_what_would_return(tmp_path, m
     assert ",".join(names) in output
     assert (installed / "cluster.key").read_text() == "n" * 64
     installation.refuse_new_credentials(folder, installation.read_folder(folder), names)
+
+
+def test_install_adds_a_user_or_a_password_only_by_name(tmp_path, monkeypatch):
+    ada, bob, eve = (sha1_line(name, "old") for name in ("ada", "bob", "eve"))
+    Path("secrets/htpasswd").write_bytes(ada + bob + eve)
+    folder = export("oslo")
+    files = installation.read_folder(folder)
+    installed = shutil.copytree(folder, tmp_path / "etc")
+    monkeypatch.setattr(installation, "CONFIG_DIRECTORY", installed)
+
+    (installed / "htpasswd").write_bytes(ada + sha1_line("bob", "new"))
+    with pytest.raises(GslbError, match=r"--accept trust/user/bob,trust/user/eve$"):
+        installation.refuse_new_credentials(folder, files, ())
+    (installed / "htpasswd").write_bytes(ada + bob + eve + sha1_line("removed", "old"))
+    installation.refuse_new_credentials(folder, files, ())
+
+    # Nodes that aren't running get the configuration, too.
+    route = {"match": {"path": "/admin"}, "pool": "web", "auth": {"basic": {"file": "htpasswd"}}}
+    ConfigFile(folder / "oslo.yaml").update(
+        "balancer", routes=[route, {"pool": "web", "auth": "none"}]
+    )
+    with pytest.raises(GslbError, match=r"--accept trust/user/ada,trust/user/bob,trust/user/eve$"):
+        installation.refuse_new_credentials(folder, installation.read_folder(folder), ())
 
 
 def test_the_advised_mode_is_one_that_the_units_can_read(monkeypatch):
