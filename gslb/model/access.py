@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 from bisect import bisect_right
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import Enum
 from typing import Literal
 
@@ -159,7 +159,7 @@ class AccessPolicy:
     @property
     def may_refuse(self) -> bool:
         """Whether there is a client for which `refusal` returns a reason."""
-        return not replace(self, auth=None).is_open
+        return self.networks is not None or self.requires_certificate
 
     def refusal(
         self, client: ipaddress.IPv4Address | ipaddress.IPv6Address, has_certificate: bool

@@ -122,6 +122,8 @@ class AccessControl:
         if self._for_all is not None and not self._for_all.permits(client):
             denial = AccessDenial("forbidden", None)
         for one in routes:
+            if not one.access.may_refuse:
+                continue
             # Another listener may trust other authorities.
             is_trusted = has_certificate and (
                 not one.conditions or one.listener in ("", request.listener)
