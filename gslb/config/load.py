@@ -32,6 +32,7 @@ from gslb.config.validate.empty_keys import check_empty_keys
 from gslb.config.validate.error_pages import check_error_pages
 from gslb.config.validate.hosts import check_hosts
 from gslb.config.validate.keys import check_keys
+from gslb.config.validate.logins import check_logins
 from gslb.config.validate.nginx_syntax import check_nginx_syntax
 from gslb.config.validate.reachability import check_reachability
 from gslb.config.validate.secrets import check_secrets
@@ -155,6 +156,8 @@ def load(
     # Commands that only talk to a node pass no `keys`, and may not have compiled the zones.
     if keys is not None and config is not None and not any(one.problems for one in documents):
         check_region_names(main.document, config)
+        if keys.now is not None:
+            check_logins(main, regions, config)
     if (keys is not None or strict) and config is not None:
         check_subdivisions(main.document, config)
     problems = [problem for document in documents for problem in document.problems]

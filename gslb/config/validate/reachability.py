@@ -20,7 +20,9 @@ from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection
+from gslb.config.schema.service_routes import ServiceRoute
 from gslb.config.schema.services import ServiceSection
+from gslb.config.validate.access_notes import routes_of_service
 from gslb.config.validate.route_hosts import RouteIndex
 from gslb.config.validate.urls import has_front_door
 from gslb.config.validate.zones import path_of
@@ -241,7 +243,7 @@ def _check_service(
 
     if service.check is not None and (
         conflict := _check_conflict(cluster, name, region, has_keys=has_keys)
-        or _route_conflict(service.check, index.serving(name), region)
+        or _route_conflict(service.check, routes_of_service(index, name), region)
     ):
         document.add_at(
             (*path, "check"),
@@ -279,6 +281,15 @@ def checked_listener(
     # Its own addresses may lead past the balancer, so a wildcard listener proves nothing.
     exact = {host_port(address, port_of(urlsplit(url))) for address in own}
     return next((one for one in region.balancer.listen if one.address in exact), None)
+
+
+def passes_routes(service: ServiceSection, region: RegionFile) -> bool:
+    """Return whether a service's check gets a route of the region's balancer, as far as we know."""
+    assert service.check is not None
+    if (listener := checked_listener(service, service.check, region)) is not None:
+        return not listener.pool
+    # A proxy may be in front of the listener, but these may lead to something else.
+    return not (service.check.url or region.region in service.addresses)
 
 
 def _check_conflict(
@@ -344,9 +355,12 @@ def _route_conflict(
         return None
 
     if routes and all(route.requires_certificate for route in routes):
+        first = routes[0]
+        is_for_all = isinstance(first, ServiceRoute) and first.service_access.requires_certificate
         return Conflict(
             "all routes of this service require a client certificate, and nodes have none",
-            "add a route for only the check's path, with client_certificate: optional",
+            "add a route for only the check's path, with client_certificate: optional"
+            + (", and require it in the other routes instead" if is_for_all else ""),
         )
     return None
 
