@@ -5,16 +5,13 @@ Only ``gslb check`` and ``gslb plan`` report this.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from gslb.config.files.source import Source
-from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection
 from gslb.model import Listener
-
-_ROUTES: KeyPath = ("balancer", "routes")
 
 
 def check_client_certificates(regions: Sequence[Source[RegionFile]]) -> None:
@@ -25,33 +22,40 @@ def check_client_certificates(regions: Sequence[Source[RegionFile]]) -> None:
         if balancer is None or document.any_invalid_in(("balancer",)):
             continue
 
-        pool = min(balancer.pools.keys() - balancer.tcp_pools, default=None)
-        if pool and not balancer.routes and (bypass := _bypass(balancer.http_listeners())):
+        pool = min(source.unrouted_pools - balancer.tcp_pools, default=None)
+        if pool and (bypass := _bypass(balancer.http_listeners())):
             remedy = f"write routes: [{{pool: {pool}, client_certificate: required}}]"
             document.add_at(("balancer", "listen"), bypass, remedy)
 
-        for index, route in enumerate(balancer.routes):
-            _check_route(document, (*_ROUTES, index), route, balancer)
+        for written in source.route_lists:
+            # The routes of a service are in another file than the listeners.
+            where = f"in {source.region}, " if written.service else ""
+            for index, route in enumerate(written.routes):
+                for key, message, remedy in _route_problems(route, balancer):
+                    written.document.add_at(
+                        (*written.path_of(index), *key), where + message, remedy
+                    )
 
 
-def _check_route(
-    document: Document, path: KeyPath, route: RouteSection, balancer: BalancerSection
-) -> None:
+def _route_problems(
+    route: RouteSection, balancer: BalancerSection
+) -> Iterator[tuple[KeyPath, str, str]]:
+    """Yield the key in the route, the message and the remedy of each problem."""
     listeners = balancer.http_listeners(route.match.listener)
     if route.client_certificate is None and (bypass := _bypass(listeners)):
         remedy = "write client_certificate: required in this route, or optional if it is public"
-        document.add_at(path, bypass, remedy)
+        yield (), bypass, remedy
     if not route.requires_certificate:
         return
 
     authorities = {listener.client_ca for listener in listeners if listener.client_ca}
     if not authorities:
         message = "all clients would get 403: no listener of this route asks for a certificate"
-        document.add_at((*path, "client_certificate"), message, "add client_ca to a listener's tls")
+        yield ("client_certificate",), message, "add client_ca to a listener's tls"
     elif len(authorities) > 1 and not route.match.listener:
         message = "the listeners differ in client_ca, and this route accepts the clients of all"
         remedy = "give the listeners that may serve it a `name`, and write that in match.listener"
-        document.add_at((*path, "client_certificate"), message, remedy)
+        yield ("client_certificate",), message, remedy
 
 
 def _bypass(listeners: Sequence[Listener]) -> str | None:

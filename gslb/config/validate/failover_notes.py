@@ -14,7 +14,6 @@ from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.region import BalancerSection
 from gslb.config.validate.reachability import checked_listener
 from gslb.config.validate.route_hosts import RouteIndex, route_indexes
-from gslb.config.validate.urls import takes_all
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.regions.probe_options import ACCEPTED_TIMEOUT_S
 from gslb.model import Plan, Spillover
@@ -85,7 +84,7 @@ def _pools_of(balancer: BalancerSection, index: RouteIndex, service: str) -> lis
     pools = set() if balancer.routes else balancer.pools.keys() - balancer.tcp_pools
     for route in index.serving(service):
         pools.update(route.pool_names)
-        if takes_all(route):
+        if route.match.takes_all:
             break
     return [balancer.pools[name] for name in pools]
 

@@ -12,8 +12,6 @@ from gslb.config.files.zone_names import domains_of
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection
 from gslb.config.validate.route_hosts import RouteIndex, serves
-from gslb.config.validate.routes import pools_named
-from gslb.config.validate.urls import takes_all
 from gslb.health.regions.probe_options import RESPONSE_TIMEOUT_S
 from gslb.model.regions import is_private
 from gslb.model.server_address import server_address
@@ -133,7 +131,7 @@ def _note_listeners(config: Config, name: str) -> Iterator[str]:
 
 def _note_servers(balancer: BalancerSection) -> Iterator[str]:
     """Note pools without requests or a usable server, duplicate servers, and slow health checks."""
-    used = balancer.tcp_pools | {name for one in balancer.routes for _, name in pools_named(one)}
+    used = balancer.tcp_pools | {name for one in balancer.routes for _, name in one.pools_named()}
     for name, pool in balancer.pools.items():
         if balancer.routes and name not in used:
             yield f"no route or listener uses the pool {name}, so its servers get no requests"
@@ -189,7 +187,7 @@ def _note_paths(config: Config, region: str) -> Iterator[str]:
                     f"a route for {host} gets no requests: one before it, with the path /*, takes "
                     "them all"
                 )
-        if takes_all(route):
+        if route.match.takes_all:
             taken.update(route.match.host_patterns)
     index = RouteIndex(config.balancers[region].routes)
     for name, service in config.services.items():
@@ -222,7 +220,9 @@ def _note_splits(balancer: BalancerSection) -> Iterator[str]:
 def _note_other_listeners(balancer: BalancerSection) -> Iterator[str]:
     """Note protected routes whose requests fall through to an open route at other listeners."""
     open_routes = [
-        route for route in balancer.routes if takes_all(route) and not route.requires_certificate
+        route
+        for route in balancer.routes
+        if route.match.takes_all and not route.requires_certificate
     ]
     exposed = {pool for route in open_routes for pool in route.pool_names}
     answered = {

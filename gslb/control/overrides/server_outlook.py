@@ -128,17 +128,18 @@ class ServerOutlook:
             empty = {name for name in empty if with_primaries or not pools[name].role}
             for name in self._plan.services if empty else ():
                 routes = self._main_routes(region, name)
-                if routes and all(own and own.missing_pools(empty) for own in routes):
+                if routes and all(own.missing_pools(empty) for own in routes):
                     yield Drain(target=service_key(name, region), stamp=(0, 0, ""))
 
-    def _main_routes(self, region: str, service: str) -> list[Route | None]:
-        """Return the routes that get the requests of a service's main routes."""
+    def _main_routes(self, region: str, service: str) -> list[Route]:
+        """Return a service's main routes."""
         if pool := self._plan.services[service].tcp_pool:
             return [Route(pool)]
         table = self._routes(region)
-        samples = [one for one in table.of_host(service) if one.pools]
-        main = [one for one in samples if one.takes_any] or samples
-        return [table.route_for(one, service) for one in main]
+        # The routes of a service hide those that its region has for all hosts.
+        reached = (table.route_for(one, service) for one in table.of_host(service) if one.pools)
+        routes = [one for one in reached if one and one.pools]
+        return [one for one in routes if one.takes_any] or routes
 
     def _healthy(self, region: str, overrides: Sequence[Override]) -> float:
         """Return the fraction that the region would report: see `healthy_capacity`."""

@@ -76,3 +76,14 @@ def test_a_region_without_any_route_to_a_pool_would_be_down(tmp_path):
     assert names(lost_routes(old, new)) == ["region-down/east"]
     new = loaded(tmp_path, east_with(f"routes: [{{match: {{path: /a}}, pool: web}}, {redirect}]"))
     assert not names(lost_routes(old, new))
+
+
+def test_the_rules_of_a_region_do_not_count_for_a_service_with_its_own_routes(tmp_path):
+    def load(regions):
+        http = "http: {routes: [{match: {path: /a}, pool: web}]}"
+        main = changed("gslb.yaml", "regions: [east]", f"regions: {regions}\n    {http}")
+        main += "secrets: {cookie: {env: KEY}}\n"
+        east = east_with(ADMIN % ("/admin", "pool: web, allow: [10.0.0.0/8]"))
+        return loaded(tmp_path, {"gslb.yaml": main, **east}, KEY="x" * 40)
+
+    assert not names(weaker_access(load("[east]"), load("[east, west]")))
