@@ -193,8 +193,8 @@ RCODES = (
 UPDATE_RESULTS = (*RCODES[:11], "BADSIG", "BADKEY", "BADTIME")
 DROPS = ("response", "short", "malformed", "send_failed", "overload", "overload_known", "error")
 CODES = (
-    "200", "301", "302", "307", "308", "400", "403", "404", "405", "408", "413", "414", "417",
-    "421", "429", "431", "500", "501", "503", "505",
+    "200", "301", "302", "307", "308", "400", "401", "403", "404", "405", "408", "413", "414",
+    "417", "421", "429", "431", "500", "501", "503", "505",
 )  # fmt: skip
 CLASSES = ("1xx", "2xx", "3xx", "4xx", "5xx")
 # The status of a request whose client has left before any response, as nginx logs it. It is counted

@@ -386,7 +386,9 @@ class ObservedChunks:
 
     __slots__ = ("_body", "_observe")
 
-    def __init__(self, body: ChunkedBody, observe: Callable[[bytes], None]) -> None:
+    def __init__(
+        self, body: ChunkedBody | EditedTrailers, observe: Callable[[bytes], None]
+    ) -> None:
         self._body = body
         self._observe = observe
 
@@ -398,6 +400,29 @@ class ObservedChunks:
         """See `ChunkedBody.feed`."""
         pieces, used = self._body.feed(data)
         self._observe(b"".join(pieces))
+        return pieces, used
+
+
+class EditedTrailers:
+    """A ChunkedBody whose last chunk, with the trailers, passes through `edit`."""
+
+    __slots__ = ("_body", "_edit")
+
+    def __init__(
+        self, body: ChunkedBody | ObservedChunks | EditedTrailers, edit: Callable[[bytes], bytes]
+    ) -> None:
+        self._body = body
+        self._edit = edit
+
+    @property
+    def done(self) -> bool:
+        return self._body.done
+
+    def feed(self, data: bytes) -> tuple[list[bytes | memoryview], int]:
+        """See `ChunkedBody.feed`."""
+        pieces, used = self._body.feed(data)
+        if self._body.done:
+            pieces[-1] = self._edit(bytes(pieces[-1]))
         return pieces, used
 
 

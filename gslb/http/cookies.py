@@ -20,6 +20,11 @@ _EXPIRED = re.compile(rb"max-age=(?:0|-[0-9]++)|expires=thu,01-?jan-?1970.*+")  
 _CACHING_FIELD = re.compile(
     rb"\n(?i:((?:cdn-)?cache-control|surrogate-control|expires)):([^\r\n]*+)"
 )
+_CACHE_CONTROL_LINE = re.compile(
+    rb"\n(?i:[a-z-]*?cache-control|surrogate-control|x-accel-expires):[^\n]*+"
+)
+_DIRECTIVE = re.compile(rb'(?:[^,"\s]|"[^"]*+"?)+')
+_FOR_SHARED_CACHES = b"public", b"private", b"s-maxage"
 
 
 @lru_cache(NAMES_MAX)
@@ -115,6 +120,24 @@ def with_cookie(head: bytes, cookie: bytes, now: int) -> bytes:
             return head
         cookie = b"Cache-Control: private\r\n" + cookie
     return head[:-2] + cookie + b"\r\n"
+
+
+def with_private_cookies(head: bytes, cookies: bytes) -> bytes:
+    """Add the lines `cookies` to a response head, and keep shared caches from storing the response.
+
+    The browser's cache keeps its directives. The cookies come first, so that the response's own ones
+    can replace them, as at a logout.
+    """
+    directives = [
+        directive
+        for name, value in _CACHING_FIELD.findall(head)
+        if name.lower() == b"cache-control"
+        for directive in _DIRECTIVE.findall(value)
+    ]
+    kept = [one for one in directives if not one.lower().startswith(_FOR_SHARED_CACHES)]
+    control = b", ".join(kept if b"no-store" in kept else (b"private", *kept))
+    status_line, _, fields = _CACHE_CONTROL_LINE.sub(b"", head).partition(b"\n")
+    return b"%b\n%bCache-Control: %b\r\n%b" % (status_line, cookies, control, fields)
 
 
 def _is_fresh(control: list[bytes], expires: bytes, now: int) -> bool:

@@ -26,6 +26,7 @@ _find_reason = re.compile(rb"\nX-Gslb-Error: ([a-z_]++)\r", re.IGNORECASE).searc
 
 # The codes of the proxy's own errors, with their status and detail.
 ERRORS = {
+    "login_required": (401, "a user name and its password are required here"),
     "forbidden": (
         403,
         "this client is not allowed here, or at a path that this one may be read as",
@@ -38,6 +39,7 @@ ERRORS = {
     "bad_rewrite": (500, "the route's rewrite made the request target invalid"),
     "internal_error": (500, "an unexpected error has occurred; the node's log has the details"),
     "rate_limited": (429, "too many requests; try again after the time in Retry-After"),
+    "login_busy": (429, "too many passwords are waiting to be checked; try again"),
     "connect_failed": (502, "the server could not be reached"),
     "upstream_closed": (502, "the server closed the connection without an answer"),
     "tls_failed": (
@@ -45,6 +47,9 @@ ERRORS = {
         "no TLS connection to the server: its certificate or its TLS settings are wrong",
     ),
     "bad_response": (502, "the server's answer was not valid HTTP"),
+    "sign_on_failed": (502, "the server for single sign-on gave no valid answer in time"),
+    "sign_on_unavailable": (503, "no server for single sign-on is available"),
+    "passwords_unavailable": (503, "this node can't check passwords"),
     "no_healthy_server": (503, "no server of this pool is available"),
     "failback_pending": (503, "this region is held for manual failback"),
     "not_leader": (503, "another region leads this service; connect again"),

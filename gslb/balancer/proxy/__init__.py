@@ -9,7 +9,7 @@ The life of a request:
    creates the `HttpExchange` (`exchange.py`), which holds all that is decided about the request.
 2. `handler.py`: `RequestHandler.dispatch` finds the route, and runs its steps. If the body is incomplete,
    `bodies/uploads.py` buffers it first, so that a slow client occupies no server.
-3. `rules.py` has compiled these steps for each Plan: access rules, limits (`limiter.py`), breaker,
+3. `rules.py` has compiled these steps for each Plan: access rules, limits (`limiter.py`), login (`auth/`),
    rewrite, split, and the choice of a server (`sticky.py`, `servers/pool.py`). A route has only those that
    it needs. If all servers are full, the request waits in `servers/request_queue.py`.
 4. `servers/upstream_request.py`: the `UpstreamRequest` sends the request on an idle connection, or on a new

@@ -19,7 +19,7 @@ from gslb.balancer.proxy.servers.upstream_request import (
 )
 from gslb.balancer.proxy.tunnel import Tunnel
 from gslb.common.fair_share import Progress
-from gslb.http.chunked import ChunkedBody, ObservedChunks
+from gslb.http.chunked import ChunkedBody, EditedTrailers, ObservedChunks
 from gslb.http.client_address import client_key
 from gslb.http.listeners.http_server import (
     BUSY,
@@ -90,7 +90,7 @@ class ClientSide(HttpConnection):
         self.is_grpc_stream = False
 
         # This parses the body of the current request, if that is chunked.
-        self._chunks: ChunkedBody | ObservedChunks | None = None
+        self._chunks: ChunkedBody | ObservedChunks | EditedTrailers | None = None
         # This becomes true when the peer turns out to be an edge or another region.
         self._is_forwarder = False
         # This becomes true when the client sends an invalid request.
@@ -182,8 +182,13 @@ class ClientSide(HttpConnection):
 
     def observe_chunks(self, observe: Callable[[bytes], None]) -> None:
         """Show the rest of a chunked body to `observe`, which may refuse it with an HttpError."""
-        if isinstance(self._chunks, ChunkedBody):
+        if isinstance(self._chunks, (ChunkedBody, EditedTrailers)):
             self._chunks = ObservedChunks(self._chunks, observe)
+
+    def edit_trailers(self, edit: Callable[[bytes], bytes]) -> None:
+        """Pass the last chunk of the body through `edit`, if that is still to come."""
+        if self._chunks is not None:
+            self._chunks = EditedTrailers(self._chunks, edit)
 
     def pause_body(self, reason: int) -> None:
         self.socket.pause(reason)

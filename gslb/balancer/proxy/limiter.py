@@ -211,13 +211,17 @@ class Limiter:
         limiters = [self.concurrency[name] for name in unique if name in self.concurrency]
         return steps + [partial(self._limit_concurrency, limiter) for limiter in limiters]
 
-    def steps_of_other_routes(self, route: Route, names: Sequence[str]) -> list[Step]:
+    def steps_of_other_routes(
+        self, route: Route, names: Sequence[str], *, only_rates: bool = False
+    ) -> list[Step]:
         """Return the step for the limits of the routes to which a request may belong, too.
 
         Without it, `/LOGIN` would evade the limit of `/login`. `names` are the limits that `route`
         applies anyway. If no other route has more, there is no step.
         """
         own = {self._count_of(name, route) for name in names}
+        if only_rates:
+            own |= {count for count in self._route_counts if count[0] not in self.rates}
         if self._route_counts <= own:
             return []
         route_steps = self._route_steps
@@ -258,7 +262,7 @@ class Limiter:
         route_id = blake2b(repr(match).encode(), digest_size=8).hexdigest().encode()
 
         def limit_rate(exchange: HttpExchange) -> Refusal | None:
-            if exchange.placement.history.has_passed_limits:  # it was counted before its wait
+            if exchange.placement.history.is_rate_counted:  # it was counted before its wait
                 return None
             if has_exemptions and self._is_exempt(name, exchange.client):
                 return None

@@ -15,6 +15,9 @@ An `UpstreamRequest`:
                        │
                        └─── from every phase: the response has ended, or gslb answers itself
 
+A request that needs a login also goes from READY to AUTHENTICATING and back, before or after COLLECTING.
+So does one that comes back from another region, from the phase in which its try has failed there.
+
 Two things follow from it. Nothing leads back from STREAMING to another try, because the client has
 got a head. And COLLECTING ends in READY, because only a route's checks run before it, and its other
 steps afterwards: a slow upload must not count against a limit, or keep a server that may be gone.
@@ -43,6 +46,7 @@ class RequestPhase(Enum):
 
     READY = auto()  # for nothing: there is no request, or it has yet to be dispatched
     COLLECTING = auto()  # for its body, which is being buffered
+    AUTHENTICATING = auto()  # for the verdict of a login, which has its own deadline
     QUEUED = auto()  # for a free slot at a server, or for a primary
     CONNECTING = auto()  # for a connection, for the next try, or for the lookup of its session
     WAITING = auto()  # for the head of the response
@@ -61,18 +65,20 @@ class UpstreamPhase(Enum):
 
 
 # The hot path uses these names, since it takes much longer to look up the member of an Enum.
-READY, COLLECTING, QUEUED, CONNECTING, WAITING, STREAMING = RequestPhase
+READY, COLLECTING, AUTHENTICATING, QUEUED, CONNECTING, WAITING, STREAMING = RequestPhase
 FREE, REQUEST_SENT, READING_HEAD, INTERCEPTED, READING_BODY, DISCONNECTED = UpstreamPhase
 
+# In these phases, a pool keeps the client waiting. It isn't to blame for the time of a login.
 BEFORE_RESPONSE = QUEUED, CONNECTING, WAITING
 
 # The phases that may follow each one. To stay in a phase is always allowed.
 REQUEST_TRANSITIONS: Mapping[RequestPhase, tuple[RequestPhase, ...]] = {
-    READY: (COLLECTING, QUEUED, CONNECTING, WAITING),
+    READY: (COLLECTING, AUTHENTICATING, QUEUED, CONNECTING, WAITING),
     COLLECTING: (READY,),
-    QUEUED: (CONNECTING, WAITING, READY),
-    CONNECTING: (QUEUED, WAITING, READY),
-    WAITING: (QUEUED, CONNECTING, STREAMING, READY),
+    AUTHENTICATING: (READY,),
+    QUEUED: (AUTHENTICATING, CONNECTING, WAITING, READY),
+    CONNECTING: (AUTHENTICATING, QUEUED, WAITING, READY),
+    WAITING: (AUTHENTICATING, QUEUED, CONNECTING, STREAMING, READY),
     STREAMING: (READY,),
 }
 UPSTREAM_TRANSITIONS: Mapping[UpstreamPhase, tuple[UpstreamPhase, ...]] = {

@@ -104,6 +104,7 @@ TRANSITIONS: Mapping[PlacementState, Sequence[tuple[PlacementState, str]]] = {
         ),
         # This one also applies after the route's steps:
         (PARKED, "the request is unsent, and its service is paused or awaits a leader"),
+        (FAILED_OVER, "the request is free, and its login can't be checked in this region"),
         # If the request gets no server, or its tries fail (handler.py):
         (AT_SESSION, "the request's sticky session lives in another region"),
         (PARKED, "the request is unsent, and the pool's primary is awaited or unreachable"),
@@ -152,7 +153,10 @@ TRANSITIONS: Mapping[PlacementState, Sequence[tuple[PlacementState, str]]] = {
     ),
     FAILED_OVER: (
         _WAITS,
-        (FAILING_OPEN, "forwarding has failed, the request is unsent, and its pool may fail open"),
+        (
+            FAILING_OPEN,
+            "forwarding has failed, the request is unsent, needs no login any more, and may fail open",
+        ),
     ),
     COPY_WON: (),
 }
@@ -171,6 +175,7 @@ class RequestHistory(NamedTuple):
     Attributes:
         wait: The timeout that all waits of the request share; None before the first wait.
         has_passed_limits: The rate limits have counted the request before it was parked.
+        is_rate_counted: They have counted it before it was parked, or before its login.
         was_received: A server had received the request before it was forwarded or parked.
         was_turned_back: The request has come back from OFFERED or MOVED.
         copy: The request's copy in another region. A request gets at most one copy.
@@ -178,6 +183,7 @@ class RequestHistory(NamedTuple):
 
     wait: RequestWait | None = None
     has_passed_limits: bool = False
+    is_rate_counted: bool = False
     was_received: bool = False
     was_turned_back: bool = False
     copy: RegionCopy | None = None
@@ -245,12 +251,13 @@ class RequestPlacement(NamedTuple):
         # A request is usually forwarded before the rate limits count it, so it must pass them after
         # the wait. Counting a request twice is safer than not counting it.
         if self.region is None:
-            history = history._replace(has_passed_limits=True)
+            history = history._replace(has_passed_limits=True, is_rate_counted=True)
         return RequestPlacement(PARKED, history)
 
     def limits_resumed(self) -> RequestPlacement:
         """Undo the `has_passed_limits` of `parked`: the later limits haven't counted the request."""
-        return self._replace(history=self.history._replace(has_passed_limits=False))
+        history = self.history._replace(has_passed_limits=False, is_rate_counted=False)
+        return self._replace(history=history)
 
     def resumed(self) -> RequestPlacement:
         return RequestPlacement(HERE, self.history)
@@ -263,6 +270,9 @@ class RequestPlacement(NamedTuple):
     def will_wait(self, now: float) -> RequestPlacement:
         wait = self.history.wait or RequestWait(now)
         return self._replace(history=self.history._replace(wait=wait))
+
+    def rates_counted(self, is_counted: bool) -> RequestPlacement:
+        return self._replace(history=self.history._replace(is_rate_counted=is_counted))
 
     def copy_changed(self, copy: RegionCopy) -> RequestPlacement:
         return self._replace(history=self.history._replace(copy=copy))

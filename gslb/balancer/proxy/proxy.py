@@ -19,6 +19,8 @@ from gslb.balancer.failed_requests import FailureCounts
 from gslb.balancer.limits.buffers import MEMORY_DEFAULT_BYTES
 from gslb.balancer.limits.table import CounterTable, private_table
 from gslb.balancer.pool import PoolState
+from gslb.balancer.proxy.auth.logins import Logins
+from gslb.balancer.proxy.auth.passwords import PasswordChecker
 from gslb.balancer.proxy.bodies.mirror import RequestMirroring
 from gslb.balancer.proxy.bodies.spool import SpoolStorage
 from gslb.balancer.proxy.connection import Connection
@@ -176,7 +178,9 @@ class Proxy:
         )
         self._pauses = Pauses(clock, self.meter, control.send_pause_progress)
         self.primary_gate = PrimaryGate(runtime, self.failover, self._pauses)
+        self.passwords = PasswordChecker(runtime.limit_log, clock)
         self._rules = self._new_rules()
+        self._rules.logins = Logins(runtime, self.connector, self.failover, self.passwords)
         self._shared = SharedComponents(
             runtime,
             self._rules,
@@ -585,6 +589,7 @@ class Proxy:
         # Enforce the deadlines, and then give the slots that became free to waiting requests.
         pools = (*self.pools.values(), *self._region_pools.values())
         runtime.sweeper.start(self._expire_overdue, now)
+        runtime.sweeper.start(self._rules.logins.sweep)
         runtime.sweeper.start(self._sweep_server_connections)
         for pool in pools:
             restored = pool.state.sweep(now)
@@ -797,6 +802,8 @@ class Proxy:
         self.reporter.close()
         self.connector.close()
         self._mirroring.close()
+        self._rules.logins.close()
+        self.passwords.close()
 
         for connection in tuple(self.connections):
             # Aborting raises RuntimeError if the event loop is already closing.

@@ -11,6 +11,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import cast
 
+from gslb.balancer.proxy.auth.logins import Logins, add_cookies
 from gslb.balancer.proxy.bodies.body_limit import BodyLimit
 from gslb.balancer.proxy.exchange import (
     CompiledRoute,
@@ -52,7 +53,7 @@ from gslb.balancer.routing.rewrite import (
 )
 from gslb.balancer.routing.router import Router
 from gslb.balancer.routing.split import TrafficSplitter
-from gslb.balancer.sessions.stickiness import CookieStickiness
+from gslb.balancer.sessions.stickiness import CookieStickiness, RemoteSession
 from gslb.errors import HttpError
 from gslb.http.client_address import NOBODY, client_key, parse_address
 from gslb.http.compression import Compression, coded_head, not_modified_head
@@ -75,7 +76,10 @@ class Rules:
         own_edits: The changes to the proxy's own errors and redirects.
         is_shedding: Whether requests take the `shedding_steps` of their route.
         counting_steps: See write_counter.py. Set them before `configure`.
+        logins: Has the steps for `auth`. Set it before `configure`, too.
     """
+
+    logins: Logins
 
     def __init__(
         self,
@@ -135,6 +139,7 @@ class Rules:
         self.own_edits = own_response_edits(balancer.response_fields)
         has_access_rules = balancer.access or any(route.is_restricted for route in balancer.routes)
         self._access = AccessControl(balancer, secrets) if has_access_rules else None
+        self.logins.configure(balancer, pools, self._access, self.own_edits)
 
         services = balancer.region_failover.of_route
         routes = [
@@ -156,6 +161,7 @@ class Rules:
         route = CompiledRoute(_NOT_FOUND, cast("ProxyPool", None), self._runtime)
         route.steps = *checks, _fail_without_route
         route.shedding_steps = *checks, *shedding, _fail_without_route
+        route.steps_after_login = route.steps
         return route
 
     def _compile(self, config: Route, service: str) -> CompiledRoute:
@@ -176,6 +182,8 @@ class Rules:
             route.error_edits = own_response_edits(for_all, config.response_fields)
         if config.cors is not None:
             route.cors = Cors(config.cors)
+            # Without these fields, a page could tell neither a 429 nor a 503 from a network error.
+            route.own_response_steps = (route.cors.apply,)
         if config.compression is not None:
             route.compression = Compression(config.compression)
         retries_by_status = any(pool.state.pool.retries.statuses for pool in pools)
@@ -189,7 +197,6 @@ class Rules:
         checks = tuple(self._checks(config))
         route.checks = *checks, self._restrict_client
         shedding: list[Step] = [
-            self._leave_until_failback,
             *([self._spillover.move_for_drill] if pools else []),
             self._leave_in_drain,
             self._restrict_client,
@@ -202,8 +209,11 @@ class Rules:
         limiting = tuple(self._limit_steps(route))
         actions = tuple(self._action_steps(route))
         picking = (*self.counting_steps, *self._picking_steps(config, pools)) if pools else ()
-        route.steps = *checks, *limiting, *actions, *picking
-        route.shedding_steps = *checks, *leader, *shedding, *limiting, *actions, *wait, *picking
+        here = *limiting, *self._add_login(route), *actions
+        must_leave = *leader, self._leave_until_failback
+        route.steps = *checks, *here, *picking
+        route.shedding_steps = *checks, *must_leave, *shedding, *here, *wait, *picking
+        route.steps_after_login = *checks, *must_leave, *here, *wait, *picking
         if config.rewrite_location:
             route.location_step = partial(_remove_server_origin, self._own_ports)
         route.response_steps = tuple(self._response_steps(route, pools))
@@ -236,6 +246,19 @@ class Rules:
         yield from self._limiter.steps(config, limits)
         if config.pools:
             yield from self._limiter.steps_of_other_routes(config, limits)
+
+    def _add_login(self, route: CompiledRoute) -> tuple[Step, ...]:
+        """Prepare a route whose requests may need a login, and return the step for that."""
+        config = route.config
+        if not self.logins.applies_to(config):
+            return ()
+        names = [name for name in self._limits_of(route) if name in self._limiter.rates]
+        rates = self._limiter.steps(config, names)
+        rates += self._limiter.steps_of_other_routes(config, names, only_rates=True)
+        route.checks += (partial(self.logins.admit_upload, rates, self._may_leave),)
+        route.own_response_steps += (add_cookies,)
+        route.has_login_step = True
+        return (self.logins.admit,)
 
     def _action_steps(self, route: CompiledRoute) -> Iterator[Step]:
         config = route.config
@@ -285,6 +308,8 @@ class Rules:
             yield _edit_step(actions.response, actions.other_response)
         if route.cors is not None:
             yield route.cors.apply
+        if route.has_login_step:
+            yield add_cookies
         # The cookie comes last, because it depends on the final Cache-Control.
         if _has_sessions(pools):
             yield self._sticky.add_cookie
@@ -306,6 +331,14 @@ class Rules:
         if private is not None and private.knows(exchange.route.config.pools):
             return None
         return self._failover.leave(exchange, ForDrain())
+
+    def _may_leave(self, exchange: HttpExchange) -> bool:
+        """Whether the steps may send a request to another region. Unlike them, this changes nothing."""
+        if self._failover.draining or self._spillover.is_moving:
+            return True
+        if self._primary_gate.is_at_standby(exchange) or self._failover.must_leave(exchange):
+            return True
+        return isinstance(self._sticky.session_on(exchange.route, exchange), RemoteSession)
 
     def _restrict_client(self, exchange: HttpExchange) -> Refusal | None:
         """Refuse a client that holds too much of a scarce resource."""

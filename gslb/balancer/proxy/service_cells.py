@@ -9,6 +9,7 @@ from gslb.model import Plan
 
 HOSTS_MAX = 4096  # in the cache; clients choose the Host
 HOST_MAX = 260  # characters of a name with a port
+NO_HOST = "-/"  # stands for the Host of a subrequest, which must not count for a service
 _UNCOUNTED = 0, 0  # a scratch cell
 
 
@@ -40,7 +41,7 @@ class ServiceCells:
         return cells
 
     def _find(self, host: str) -> tuple[int, int]:
-        if self._plan is None:
+        if self._plan is None or host == NO_HOST:
             return _UNCOUNTED
         service = service_of_host(self._plan, host) or OTHER
         ok, failed = (

@@ -69,6 +69,8 @@ UNSENT = frozenset(
         "connect_timeout",
         "tls_failed",
         "server_busy",
+        "sign_on_unavailable",
+        "passwords_unavailable",
     }
 )
 

@@ -6,11 +6,13 @@ failure, `RequestRetries.try_failed` does what `balancer/retry_policy.py` decide
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Sequence
 from http import HTTPStatus
 from typing import Protocol
 
 from gslb.balancer.proxy.phases import (
+    AUTHENTICATING,
     COLLECTING,
     CONNECTING,
     FREE,
@@ -365,6 +367,10 @@ class UpstreamRequest:
         self.is_check = True
         self.writer.close_after_response()
 
+    def left_uncounted(self) -> None:
+        """Keep a subrequest out of the metrics, like a check."""
+        self.is_check = True
+
     # Before a server is chosen
 
     def pool_chosen(self, pool: ProxyPool) -> None:
@@ -392,12 +398,19 @@ class UpstreamRequest:
         self.deadline = deadline
         self._pause_until_connected()
 
+    def login_awaited(self) -> None:
+        """Wait for the verdict of a login. Until then the body is not read."""
+        self.phase = AUTHENTICATING
+        self.deadline = math.inf
+        self.invalidate_callbacks()
+        self._pause_until_connected()
+
     def clock_restarted(self) -> None:
         """Restart the request's duration, so that alerts and breakers don't count the wait so far."""
         self.started = self.tried_at = self.runtime.clock()
 
     def wait_ended(self) -> None:
-        """End the wait of `queued_until`. The request is dispatched next."""
+        """End the wait of `queued_until` or `login_awaited`. The request is dispatched next."""
         self.phase = READY
 
     # Other regions, and answers of gslb's own

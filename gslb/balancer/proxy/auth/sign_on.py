@@ -1,0 +1,123 @@
+"""What single sign-on asks its pool, and what the answer means for the client's request."""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache, partial
+from http import HTTPStatus
+from urllib.parse import quote
+
+from gslb.balancer.proxy.auth.identity import SETS_MAX, removal_of
+from gslb.balancer.proxy.exchange import Admission, Challenge, HttpExchange, OwnResponse
+from gslb.balancer.proxy.response_writer import ResponseWriter
+from gslb.balancer.routing.rewrite import HeaderEdits
+from gslb.http.client_address import address_text
+from gslb.http.forwarding import response_head, split_message
+from gslb.http.request_head import HOP_BY_HOP, TARGET_BYTES_MAX
+from gslb.http.response_head import ResponseHead
+from gslb.model import ForwardAuth
+
+_OF_BODY = "content-length", "content-type", "content-encoding", "expect", "trailer"
+# Sign-on services decide by these, and take them for ours. Even a trusted proxy may have passed on
+# those of its client.
+_OF_PROXY = "forwarded", "x-real-ip", "x-original-method", "x-original-uri", "x-original-url"
+_NOT_ASKED_WITH = *_OF_BODY, *_OF_PROXY, *map(bytes.decode, HOP_BY_HOP)
+_remove_forwarded = re.compile(rb"\n(?i:x-forwarded-)[^\n]*+").sub
+_WITHOUT_BODY = HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED
+
+
+def question(auth: ForwardAuth, exchange: HttpExchange, identity: tuple[str, ...]) -> bytes:
+    """Build the subrequest: a GET with the client's fields, except for those of its `identity`.
+
+    Authorization stays even then, because it may hold the token that is to be checked.
+    """
+    removed = *_NOT_ASKED_WITH, *(name for name in identity if name.lower() != "authorization")
+    head = removal_of(removed).apply(split_message(exchange.as_received)[0])
+    client = address_text(exchange.client)
+    return (
+        b"GET %b HTTP/1.1\r%bX-Forwarded-Method: %b\r\nX-Forwarded-Proto: %b\r\n"
+        b"X-Forwarded-Host: %b\r\nX-Forwarded-Uri: %b\r\nX-Forwarded-For: %b\r\nX-Real-IP: %b\r\n\r\n"
+    ) % (
+        auth.path.encode(),
+        _remove_forwarded(b"", head[head.index(b"\n") : -2]),
+        exchange.method,
+        _scheme(exchange),
+        exchange.host.encode(),
+        exchange.target,
+        client,
+        client,
+    )
+
+
+def cookies_of(head: ResponseHead) -> bytes:
+    """Return the Set-Cookie lines of a response."""
+    return _lines(head, ("Set-Cookie",))
+
+
+def verdict(
+    auth: ForwardAuth,
+    exchange: HttpExchange,
+    head: ResponseHead,
+    body: bytes,
+    edits: HeaderEdits | None,
+) -> Admission | Challenge | OwnResponse:
+    """Judge the response to `question`. The result lacks its cookies, which every response gets."""
+    if head.status < HTTPStatus.MULTIPLE_CHOICES:
+        return Admission(_lines(head, auth.headers))
+
+    writer = exchange.connection.writer
+    if head.status == HTTPStatus.UNAUTHORIZED and auth.sign_in and _is_for_page(exchange):
+        start = (
+            b"HTTP/1.1 302 Found\r\nLocation: %b\r\nContent-Length: 0\r\nCache-Control: no-store\r\n"
+            % _sign_in_url(auth.sign_in, exchange)
+        )
+        return Challenge(
+            OwnResponse(HTTPStatus.FOUND, "sign_in", partial(writer.own_head, start), edits)
+        )
+    build = partial(_passed_on, writer, head, body, to_head=exchange.method == b"HEAD")
+    if head.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+        return OwnResponse(head.status, "sign_on_failed", build, edits)
+    return Challenge(OwnResponse(head.status, "sign_on_refused", build, edits))
+
+
+def _is_for_page(exchange: HttpExchange) -> bool:
+    """Whether a person will see the response. A script could do nothing with a login page."""
+    accepts_html = b"text/html" in (exchange.header(b"accept") or b"")
+    return exchange.method == b"GET" and accepts_html and not exchange.upgrade
+
+
+def _sign_in_url(sign_in: str, exchange: HttpExchange) -> bytes:
+    """Add the original URL as the parameter `rd`, which oauth2-proxy and Authelia take.
+
+    On the same host, that is only the target, since oauth2-proxy needs a list of the hosts to which
+    it may return. But `//example.org` would lead to another host there.
+    """
+    original = exchange.target
+    if not sign_in.startswith("/") or original.startswith((b"//", b"/\\")):
+        original = b"%b://%b%b" % (_scheme(exchange), exchange.host.encode(), original)
+    url = f"{sign_in}{'&' if '?' in sign_in else '?'}rd={quote(original)}"
+    # It is better to arrive at the home page than to get a 414 instead of the login.
+    return (url if len(url) <= TARGET_BYTES_MAX else sign_in).encode()
+
+
+def _passed_on(
+    writer: ResponseWriter, head: ResponseHead, body: bytes, request_id: bytes, *, to_head: bool
+) -> bytes:
+    lines = response_head(head, 0, writer.closing, writer.runtime.date)
+    lines = removal_of(("Content-Length", "Set-Cookie", "X-Request-Id")).apply(lines)[:-2]
+    if head.status not in _WITHOUT_BODY:
+        lines += b"Content-Length: %d\r\n" % len(body)
+    return b"%bX-Request-Id: %b\r\n\r\n%b" % (lines, request_id, b"" if to_head else body)
+
+
+def _scheme(exchange: HttpExchange) -> bytes:
+    return b"https" if exchange.uses_tls else b"http"
+
+
+def _lines(head: ResponseHead, names: tuple[str, ...]) -> bytes:
+    return b"".join(_line_pattern(names).findall(head.data, 0, head.end)) if names else b""
+
+
+@lru_cache(SETS_MAX)
+def _line_pattern(names: tuple[str, ...]) -> re.Pattern[bytes]:
+    return re.compile(rb"(?im)^(?:%b):[^\n]*+\n" % "|".join(map(re.escape, names)).encode())
