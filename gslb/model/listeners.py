@@ -200,7 +200,10 @@ class Listener:
     address: Annotated[
         ListenAddress, doc("`0.0.0.0:443`, `[::]:443` or `unix:/run/gslb/http.sock`")
     ]
-    tls: Annotated[ListenTls | None, doc("HTTPS; without it HTTP")] = None
+    tls: Annotated[
+        ListenTls | None,
+        doc("HTTPS; without it HTTP. With `tcp`, the servers get the decrypted data"),
+    ] = None
     proxy_networks: Annotated[
         ProxyNetworks,
         doc(
@@ -220,9 +223,7 @@ class Listener:
     pool: Annotated[
         Name,
         NullIs(""),
-        doc(
-            "TCP: forward connections unchanged to this pool (only in a region's file)", name="tcp"
-        ),
+        doc("TCP: forward connections to this pool (only in a region's file)", name="tcp"),
     ] = ""
     http2: Annotated[
         bool,
@@ -242,6 +243,10 @@ class Listener:
             raise ValueError(
                 "a listener with TLS can't redirect to HTTPS: remove redirect_to_https, or tls"
             )
+
+    @property
+    def is_https(self) -> bool:
+        return self.tls is not None and not self.pool
 
     @property
     def scheme(self) -> bytes:

@@ -1,4 +1,4 @@
-"""Turns accepted sockets into HTTP connections, after a TLS handshake if there is one.
+"""Gives accepted sockets their protocol, after a TLS handshake if there is one.
 
 A connection counts towards the worker's limit from the start, so incomplete handshakes are limited,
 too.
@@ -70,6 +70,8 @@ class Handshakes:
         in_progress: Limits the handshakes that have allocated their memory; None for no limit.
         limit_log: The worker's; by default, one that only logs.
         serves: Returns whether a connection's certificate is valid for a host: see TlsTerminator.
+        is_http: False for a TCP listener. It gets no probes for which a full worker must make room,
+            and its clients would not understand an HTTP error.
     """
 
     def __init__(
@@ -83,7 +85,9 @@ class Handshakes:
         in_progress: ClientConnections | None = None,
         limit_log: LimitLog | None = None,
         serves: Callable[[ssl.SSLObject, str], bool] = lambda *_: True,
+        is_http: bool = True,
     ) -> None:
+        self.is_http = is_http
         self.clients = clients
         self.in_progress = in_progress
         self.head_s = head_s
@@ -204,9 +208,12 @@ class _ClientHandshake(TlsHandshake):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        self._timer = asyncio.get_running_loop().call_later(self._handshakes.head_s, self._time_out)
+        handshakes = self._handshakes
+        self._timer = asyncio.get_running_loop().call_later(handshakes.head_s, self._time_out)
         self._address = parse_address(self._source or peer_address(transport)) or NOBODY
-        surplus = self._handshakes.clients.add(self, self._address, self._began)
+        surplus = handshakes.clients.add(
+            self, self._address, self._began, may_overflow=handshakes.is_http
+        )
         if surplus is not None:
             surplus.abort()
 
@@ -245,7 +252,8 @@ class _ClientHandshake(TlsHandshake):
         return {"client": self._address}
 
     def _enqueue(self, step: Task, data: bytes) -> None:
-        if not self._has_hello and data[:1].isupper():  # a method; TLS begins with the byte 22
+        # A method begins with a capital letter, and TLS with the byte 22.
+        if not self._has_hello and data[:1].isupper() and self._handshakes.is_http:
             self._report("plain_http", HTTPS_REQUIRED)
             self._end()
             self._handshakes.refuse_plain(self.transport, self._source, data)

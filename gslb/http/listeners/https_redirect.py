@@ -57,7 +57,7 @@ def hosts_of(plan: Plan) -> frozenset[str]:
 
 def hop_secrets(plan: Plan) -> tuple[bytes, ...]:
     """Return the keys for forwarded requests; none if they would bypass client certificates."""
-    if any(listener.requires_client_certificate for listener in plan.listeners):
+    if any(one.is_https and one.requires_client_certificate for one in plan.listeners):
         return ()
     return plan.session_secret, *plan.old_session_secrets
 

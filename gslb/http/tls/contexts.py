@@ -41,7 +41,7 @@ from gslb.errors import TlsError
 from gslb.http.tls.client_hello import offers_tls_1_3
 from gslb.http.tls.material import CertificateInfo, CertifiedKey, TlsSecrets
 from gslb.http.tls.pem import TRUSTED_CERTIFICATE
-from gslb.model import ListenTls, ServerTls
+from gslb.model import Listener, ListenTls, ServerTls
 from gslb.model.listeners import DEFAULT_CIPHERS
 
 # A listener keeps at most this many contexts in each worker.
@@ -50,6 +50,9 @@ CONTEXTS_MAX = 1_000
 _VERSIONS = {"1.2": ssl.TLSVersion.TLSv1_2, "1.3": ssl.TLSVersion.TLSv1_3}
 HTTP = "http/1.1"
 HTTP2 = "h2"
+# A TCP listener doesn't know what its servers speak. It confirms these protocols, because libpq
+# refuses a connection otherwise, and MQTT clients may. It ignores all other offers.
+TCP_PROTOCOLS = ("mqtt", "postgresql")
 
 # The attribute of a connection that holds its SNI name. Python keeps that only for clients.
 _SNI_ATTRIBUTE = "gslb_server_name"
@@ -75,6 +78,13 @@ def context_for_hello(context: ssl.SSLContext, hello: bytes) -> ssl.SSLContext:
     """Return the context with which a client begins, from its listener's and its first bytes."""
     with_tickets = context.with_tickets if isinstance(context, _ListenerContext) else None
     return with_tickets if with_tickets is not None and offers_tls_1_3(hello) else context
+
+
+def alpn_protocols(listener: Listener) -> tuple[str, ...]:
+    """Return the protocols that a listener selects if a client offers them (RFC 7301)."""
+    if listener.pool:
+        return TCP_PROTOCOLS
+    return (HTTP2, HTTP) if listener.http2 else (HTTP,)
 
 
 class _HideNameErrors:
@@ -118,27 +128,37 @@ class TlsTerminator:
         # `update` remembers what it last applied, so that it can skip a call without changes.
         self._inputs: object = None
 
-    def update(self, tls: ListenTls, keys: TlsSecrets, *, http2: bool = False) -> None:
+    def update(
+        self,
+        tls: ListenTls,
+        keys: TlsSecrets,
+        *,
+        alpn: Sequence[str] = (HTTP,),
+        default_name: str | None = None,
+    ) -> None:
         """Use these settings from the next handshake on.
 
-        Certificates that are not in `keys` are left out.
+        Certificates that are not in `keys` are left out. Clients without a known server name get
+        the certificate for `default_name` if there is one, and otherwise the first.
 
         Raises:
             TlsError: OpenSSL rejects a setting. Nothing has changed in that case.
         """
         available = list(_prefer_valid(keys.of_listener(tls), keys.expired))
-        inputs = (tls, http2, available, keys.authorities.get(tls.client_ca))
+        inputs = (tls, alpn, default_name, available, keys.authorities.get(tls.client_ca))
         if inputs == self._inputs:
             return
 
         context = self._context_without_tickets()
-        self._configure(context, tls, keys, http2)
+        self._configure(context, tls, keys, alpn)
         if not tls.client_ca:
-            self._configure(self._shared_context, tls, keys, http2)
+            self._configure(self._shared_context, tls, keys, alpn)
             context.with_tickets = self._shared_context
         self.context = context
         self._names = certificates_by_name(available)
-        self._context_of = lru_cache(CONTEXTS_MAX)(partial(self._create_context, tls, keys, http2))
+        if default_name is not None:
+            self._names.default = self._names.find(default_name)
+        self._context_of = lru_cache(CONTEXTS_MAX)(partial(self._create_context, tls, keys, alpn))
         self._inputs = inputs
 
     def _first_context(self) -> _ListenerContext:
@@ -178,7 +198,7 @@ class TlsTerminator:
         return not name or own is None or own == self._names.find(name)
 
     def _create_context(
-        self, tls: ListenTls, keys: TlsSecrets, http2: bool, alternatives: Alternatives
+        self, tls: ListenTls, keys: TlsSecrets, alpn: Sequence[str], alternatives: Alternatives
     ) -> ssl.SSLContext | None:
         """Create the context for the certificates of one name.
 
@@ -187,7 +207,7 @@ class TlsTerminator:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         material = alternatives[0]
         try:
-            self._configure(context, tls, keys, http2)
+            self._configure(context, tls, keys, alpn)
             for material in alternatives:
                 load_pair(context, material)
         except TlsError as error:
@@ -199,8 +219,10 @@ class TlsTerminator:
         return context
 
     @staticmethod
-    def _configure(context: ssl.SSLContext, tls: ListenTls, keys: TlsSecrets, http2: bool) -> None:
-        context.set_alpn_protocols([HTTP2, HTTP] if http2 else [HTTP])
+    def _configure(
+        context: ssl.SSLContext, tls: ListenTls, keys: TlsSecrets, alpn: Sequence[str]
+    ) -> None:
+        context.set_alpn_protocols(alpn)
         context.minimum_version = _VERSIONS[tls.min_version]
         set_ciphers(context, tls.ciphers or DEFAULT_CIPHERS)
         if tls.client_ca:

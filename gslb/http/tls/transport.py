@@ -402,6 +402,51 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._protocol = _NO_PROTOCOL
         protocol.connection_lost(self._error or exc)
 
+    # Without the event loop: see balancer/proxy/tcp/tls_socket.py
+
+    def detach(self, outbox: asyncio.Transport) -> None:
+        """Close the TCP transport, and write to `outbox` instead. Only `read` decrypts from now on."""
+        self.pause_reading()
+        self._tcp.set_protocol(_NO_PROTOCOL)
+        self._tcp.close()
+        self._tcp = outbox
+
+    @property
+    def has_unread(self) -> bool:
+        """Whether `read` has more to do without new data."""
+        return bool(self._backlog) or self._has_close_notify or self._error is not None
+
+    @property
+    def is_within_record(self) -> bool:
+        return bool(self._missing_bytes or self._partial_header)
+
+    def read(self, data: bytes) -> bytes | None:
+        """Decrypt for up to STEP_S. `data` is from the peer, and must be b"" while `has_unread`.
+
+        Returns:
+            The plaintext; b"" after a close_notify; None if there is nothing yet.
+
+        Raises:
+            ConnectionAbortedError: TLS has failed, and all data before that was returned.
+        """
+        if data:
+            self._backlog = self._partial_header + data
+            self._partial_header = b""
+        if self._error is None and (plaintext := self._decrypt()):
+            return plaintext
+        # Python raises this for a close_notify that follows our own.
+        if self._has_close_notify or isinstance(self._error, ssl.SSLZeroReturnError):
+            return b""
+        if self._error is not None:
+            raise ConnectionAbortedError(str(self._error))
+        return None
+
+    def write_close_notify(self) -> None:
+        """Write a close_notify, unless that was done before. The peer may go on sending."""
+        with contextlib.suppress(ssl.SSLError):  # it asks for the peer's close_notify
+            self._tls.unwrap()
+        self._flush()
+
     # The rest of the transport's interface
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:

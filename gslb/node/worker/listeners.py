@@ -10,6 +10,7 @@ import logging
 import socket
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from gslb.balancer.routing.rewrite import own_response_edits
@@ -22,6 +23,7 @@ from gslb.http.listeners.handshakes import Handshakes, Serve, with_h2c
 from gslb.http.listeners.https_redirect import HttpsRedirect, hop_secrets, hosts_of
 from gslb.http.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor
 from gslb.http.request_head import request_parser
+from gslb.http.tls.contexts import alpn_protocols
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import Listener, Plan
 from gslb.node.worker.client_limits import ClientLimits
@@ -88,19 +90,18 @@ class Listeners:
             enable_keepalive(sock)
             redirect = self._redirects.get(listener.address)
             if listener.pool and forwarder is not None:
-                self._stop_accepting_callbacks.append(forwarder.open(sock, listener, head_s).close)
+                new_handshakes = partial(self._new_handshakes, listener, head_s)
+                opened = forwarder.open(
+                    sock, listener, head_s, new_handshakes if listener.tls else None
+                )
+                self._stop_accepting_callbacks.append(opened.close)
                 continue
             serve = serve_at(listener.address) if redirect is None else redirect.protocol
             await self._open_listener(listener, sock, serve, head_s)
 
-    async def _open_listener(
-        self, listener: Listener, sock: socket.socket, serve: Serve, head_s: float
-    ) -> None:
-        """Start accepting HTTP connections on one socket."""
+    def _new_handshakes(self, listener: Listener, head_s: float, serve: Serve) -> Handshakes:
         terminator = self._context.tls.get(listener.address)
         tls_context = None if terminator is None else terminator.context
-        if terminator is None and listener.http2:
-            serve = with_h2c(serve)
         handshakes = Handshakes(
             serve,
             self.clients,
@@ -110,8 +111,18 @@ class Listeners:
             in_progress=self._limits.handshakes,
             limit_log=self._limits.limit_log,
             serves=terminator.serves if terminator is not None else lambda *_: True,
+            is_http=not listener.pool,
         )
         self._handshakes[listener.address] = handshakes
+        return handshakes
+
+    async def _open_listener(
+        self, listener: Listener, sock: socket.socket, serve: Serve, head_s: float
+    ) -> None:
+        """Start accepting HTTP connections on one socket."""
+        if listener.tls is None and listener.http2:
+            serve = with_h2c(serve)
+        handshakes = self._new_handshakes(listener, head_s, serve)
         if listener.proxy_networks:
             acceptor = ProxyProtocolAcceptor(
                 sock,
@@ -153,7 +164,12 @@ class Listeners:
             terminator = self._context.tls.get(address)
             if terminator is not None and listener.tls is not None:
                 try:
-                    terminator.update(listener.tls, self._keys, http2=listener.http2)
+                    terminator.update(
+                        listener.tls,
+                        self._keys,
+                        alpn=alpn_protocols(listener),
+                        default_name=_default_name(listener, plan),
+                    )
                 except TlsError as error:  # control has tested these certificates before
                     log.error(
                         "worker %d: %s keeps its old TLS settings: %s",
@@ -196,3 +212,16 @@ class Listeners:
         """Close all open connections to HTTPS redirects."""
         for redirect in self._redirects.values():
             redirect.close()
+
+
+def _default_name(listener: Listener, plan: Plan) -> str | None:
+    """Return the name whose automatic certificate a TCP listener shows to clients without SNI.
+
+    Many devices send none. The order of automatic certificates isn't the operator's choice, and
+    the first one is usually for the region's own name.
+    """
+    if not (listener.pool and listener.tls and listener.tls.is_automatic and plan.balancer):
+        return None
+    region = plan.balancer.region
+    services = (one for one in plan.services.values() if one.tcp_pool == listener.pool)
+    return next((one.name for one in services if region in one.region_names), None)

@@ -18,6 +18,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from functools import cache, partial
+from typing import cast
 
 from aiohappyeyeballs import start_connection
 
@@ -30,6 +31,8 @@ from gslb.balancer.proxy.servers.request_queue import Parked
 from gslb.balancer.proxy.tcp.drain import TcpDrain
 from gslb.balancer.proxy.tcp.ending import Ending, log_connection
 from gslb.balancer.proxy.tcp.relay import Relay
+from gslb.balancer.proxy.tcp.tls_relay import TlsRelay
+from gslb.balancer.proxy.tcp.tls_socket import TlsSocket
 from gslb.balancer.server_stats import TOOK_US
 from gslb.common.distance import NEXT_ADDRESS_S
 from gslb.common.keepalive import enable_keepalive
@@ -38,13 +41,16 @@ from gslb.common.server_streams import connect_unix
 from gslb.common.tasks import Contained, Recovering
 from gslb.common.telemetry import MICROSECONDS, Counters
 from gslb.http.client_address import NOBODY, client_key, parse_address
-from gslb.http.listeners.acceptor import ListeningSocket
+from gslb.http.listeners.acceptor import ListeningSocket, OnSocket
 from gslb.http.listeners.client_connections import ClientConnections
+from gslb.http.listeners.client_socket import peer_address
+from gslb.http.listeners.handshakes import Handshakes, Serve
 from gslb.http.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
 from gslb.http.request import Request
 from gslb.http.sweeper import Sweep, Sweeper, SweepSchedule, surviving
-from gslb.model import AccessRule, BuiltinLimit, Listener, Plan, Server, Timeouts
+from gslb.http.tls.transport import TlsTransport
+from gslb.model import AccessRule, Address, BuiltinLimit, Listener, Plan, Server, Timeouts
 from gslb.model.server_address import server_address, unix_path
 
 SWEEP_INTERVAL_S = 0.25
@@ -118,9 +124,22 @@ class Forwarder:
             if listener.address in self.listeners and listener.pool:
                 self.listeners[listener.address].update(listener)
 
-    def open(self, sock: socket.socket, listener: Listener, head_s: float) -> TcpListener:
-        """Accept connections on `sock`. `head_s` limits the wait for a PROXY header."""
-        tcp_listener = TcpListener(self, sock, listener, head_s)
+    def open(
+        self,
+        sock: socket.socket,
+        listener: Listener,
+        head_s: float,
+        new_handshakes: Callable[[Serve], Handshakes] | None = None,
+    ) -> TcpListener:
+        """Accept connections on `sock`.
+
+        Args:
+            sock: The listening socket.
+            listener: Its settings.
+            head_s: Limits the wait for a PROXY header.
+            new_handshakes: Creates the `Handshakes` of a listener with TLS.
+        """
+        tcp_listener = TcpListener(self, sock, listener, head_s, new_handshakes)
         self.listeners[listener.address] = tcp_listener
         self._timer = self._timer or self.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
         return tcp_listener
@@ -194,42 +213,67 @@ class Forwarder:
 class TcpListener:
     """Accepts connections on one socket, and starts a `TcpSession` for each.
 
-    If the listener uses the PROXY protocol, the header is read first.
+    If the listener uses the PROXY protocol, the header is read first. With TLS, the session begins
+    only after the handshake, so a client that fails there costs the servers nothing.
     """
 
     def __init__(
-        self, forwarder: Forwarder, sock: socket.socket, listener: Listener, head_s: float
+        self,
+        forwarder: Forwarder,
+        sock: socket.socket,
+        listener: Listener,
+        head_s: float,
+        new_handshakes: Callable[[Serve], Handshakes] | None,
     ) -> None:
         self._forwarder = forwarder
         self.pool_name = listener.pool
+        on_socket = self._start_session
+        if new_handshakes is not None:
+            self._handshakes = new_handshakes(
+                lambda _, source: _Handover(self._start_session, source)
+            )
+            on_socket = self._start_handshake
+
         self._acceptor: ProxyProtocolAcceptor | None = None
         if listener.proxy_networks:
             self._acceptor = ProxyProtocolAcceptor(
                 sock,
-                self._start_session,
+                on_socket,
                 forwarder.clients,
                 head_s=head_s,
                 limit_log=forwarder.limit_log,
             )
             self._acceptor.allow(listener.proxy_networks)
-        self._listening = self._acceptor or ListeningSocket(sock, self._start_session)
+        self._listening = self._acceptor or ListeningSocket(sock, on_socket)
 
     def update(self, listener: Listener) -> None:
         self.pool_name = listener.pool
         if self._acceptor is not None and listener.proxy_networks:
             self._acceptor.allow(listener.proxy_networks)
 
+    def _start_handshake(self, sock: socket.socket, source: str) -> None:
+        access = self._forwarder.access
+        if access is not None and not access.permits(parse_address(source) or NOBODY):
+            self._refuse(sock, source)
+        elif self._acceptor is not None:
+            self._handshakes.begin(sock, source)
+        else:
+            self._handshakes.take_accepted(sock, source)
+
+    def _refuse(self, sock: socket.socket, source: str) -> None:
+        sock.close()
+        if (pool := self._forwarder.pools().get(self.pool_name)) is not None:
+            log_connection(pool, source, Ending.DENIED)
+
     def _start_session(self, sock: socket.socket, source: str) -> None:
         forwarder = self._forwarder
         pool = forwarder.pools().get(self.pool_name)
         client = parse_address(source) or NOBODY
         if pool is None or (forwarder.access is not None and not forwarder.access.permits(client)):
-            sock.close()
-            if pool is not None:
-                log_connection(pool, source, Ending.DENIED)
+            self._refuse(sock, source)
             return
 
-        session = TcpSession(forwarder, pool, sock, source)
+        session = TcpSession(forwarder, pool, sock, source, client)
         forwarder.sessions.add(session)
         forwarder.sweep_schedule.add(session)
 
@@ -242,6 +286,24 @@ class TcpListener:
     def close(self) -> None:
         """Accept no new connections."""
         self._listening.close()
+
+
+class _Handover(asyncio.Protocol):
+    """Passes a connection on as a `TlsSocket`. `source` is the client in a PROXY header, if any."""
+
+    def __init__(self, on_socket: OnSocket, source: str) -> None:
+        self._on_socket = on_socket
+        self._source = source
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        tls = cast("TlsTransport", transport)
+        source = self._source or peer_address(tls)
+        try:
+            sock = TlsSocket(tls)
+        except OSError:
+            tls.abort()
+        else:
+            self._on_socket(sock, source)
 
 
 class TcpSession:
@@ -278,16 +340,19 @@ class TcpSession:
     )
 
     def __init__(
-        self, forwarder: Forwarder, pool: ProxyPool, client: socket.socket, source: str
+        self,
+        forwarder: Forwarder,
+        pool: ProxyPool,
+        client: socket.socket,
+        source: str,
+        address: Address,
     ) -> None:
         self._forwarder = forwarder
         self._pool = pool
         self._client = client
         self._source = source
         self.pool_name = pool.state.pool.name
-        self.is_internal = forwarder.drain.is_internal(
-            self.pool_name, parse_address(source) or NOBODY
-        )
+        self.is_internal = forwarder.drain.is_internal(self.pool_name, address)
         self._accepted_at = forwarder.clock()
         self._started_at = self._accepted_at  # or when its last wait for a server has ended
         self._timeouts = forwarder.timeouts[self.pool_name]
@@ -491,7 +556,10 @@ class TcpSession:
     def _on_connected(self, server: Server, sock: socket.socket) -> None:
         """Record a successful connect, and start to relay data."""
         self._task = None
-        self._relay = Relay(self._forwarder.loop, self._client, sock, self._on_closed, self._wake)
+        relay_type = TlsRelay if isinstance(self._client, TlsSocket) else Relay
+        self._relay = relay_type(
+            self._forwarder.loop, self._client, sock, self._on_closed, self._wake
+        )
         self._forwarder.connected(self.pool_name, self._forwarder.clock() - self._started_at)
         if self._pool.recorder is not None:
             self._pool.recorder.answered(server, _STATUS_LINE, self._started_at)

@@ -239,6 +239,8 @@ class Relay:
         "sent",
         "server",
     )
+    _from_client = RelayDirection
+    _to_client = RelayDirection
 
     def __init__(
         self,
@@ -259,8 +261,8 @@ class Relay:
         self.reset_by: socket.socket | None = None  # the first socket that had an error
         self._undelivered = -1  # at the last sweep since then
         self._linger_ends = math.inf
-        self.received = RelayDirection(self, client, server)
-        self.sent = RelayDirection(self, server, client)
+        self.received = self._from_client(self, client, server)
+        self.sent = self._to_client(self, server, client)
 
     @property
     def needs_sweep(self) -> bool:

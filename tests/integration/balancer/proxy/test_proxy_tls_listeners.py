@@ -89,7 +89,7 @@ class TlsListener:
         authorities = {"ca": client_ca.read_bytes()} if client_ca else {}
         keys = TlsSecrets({pair: read_pair(pair) for pair in pairs}, authorities)
         tls = ListenTls(tuple(pairs), client_ca="ca" if client_ca else "", **settings)
-        self.terminator.update(tls, keys, http2=True)
+        self.terminator.update(tls, keys, alpn=("h2", "http/1.1"))
         self.handshakes.context = self.terminator.context
 
     async def send(self, context, *fields, session=None, target="/"):
