@@ -66,8 +66,33 @@ def is_automatic(listeners: Iterable[Listener]) -> bool:
 
 
 def automatic_regions(config: Config) -> list[str]:
-    """Return the regions with `certificates: auto`."""
-    return [name for name, balancer in config.balancers.items() if is_automatic(balancer.listen)]
+    """Return the regions that serve HTTPS with `certificates: auto`."""
+    return [name for name, one in config.balancers.items() if is_automatic(one.http_listeners())]
+
+
+def tcp_names(config: Config, region: str, listener: Listener) -> list[str]:
+    """Return the names by which clients reach a TCP listener.
+
+    These are the names of its pool's services, or else that of its region. The region's other
+    services need no certificate here, and would be drained until they had one.
+    """
+    balancer = config.balancers[region]
+    # Without HTTP pools, a service that names no pool may use any.
+    pools = {listener.pool} if balancer.pools.keys() - balancer.tcp_pools else {listener.pool, None}
+    names = [
+        host
+        for name, service in config.services.items()
+        if service.tcp_pool in pools and region in service.regions
+        for host in (name, *service.aliases)
+    ]
+    own_host = urlsplit(config.regions[region].url).hostname or ""
+    return names or ([own_host] if is_host_name(own_host) else [])
+
+
+def automatic_tcp_listeners(config: Config) -> Iterator[tuple[str, Listener]]:
+    """Yield each TCP listener with `certificates: auto`, after its region."""
+    for region, balancer in config.balancers.items():
+        yield from ((region, one) for one in balancer.listen if one.pool and is_automatic([one]))
 
 
 def has_automatic_front_door(cluster: ClusterFile) -> bool:
@@ -85,6 +110,8 @@ def automatic_names(config: Config, plan: Plan) -> dict[str, AutomaticName]:
     for name, region in _names_in_regions(plan) if automatic else ():
         if region in automatic and is_host_name(name):
             regions.setdefault(name, set()).add(region)
+    for name, region in _names_at_tcp_listeners(config, plan):
+        regions.setdefault(name, set()).add(region)
 
     service_of = {
         name: service
@@ -154,6 +181,18 @@ def _names_in_regions(plan: Plan) -> Iterator[tuple[str, str]]:
             if not service.home:
                 for name in (service.name, *service.aliases):
                     yield name, region.name
+
+
+def _names_at_tcp_listeners(config: Config, plan: Plan) -> Iterator[tuple[str, str]]:
+    """Yield each name for which a TCP listener needs an automatic certificate, and its region."""
+    listeners = list(automatic_tcp_listeners(config))
+    regions = {region for region, _ in listeners}
+    for region, listener in listeners:
+        for name in tcp_names(config, region, listener):
+            yield name, region
+            # The name of a region leads to others while that one is down.
+            if (service := plan.services.get(name)) is not None and service.home:
+                yield from ((name, other) for other in regions & service.region_names)
 
 
 def is_host_name(host: str) -> bool:

@@ -10,8 +10,10 @@ from gslb.config.compile.certificate_names import (
     AutomaticName,
     automatic_names,
     automatic_regions,
+    automatic_tcp_listeners,
     has_automatic_front_door,
     https_host,
+    tcp_names,
 )
 from gslb.config.files.yaml_reader import Document
 from gslb.config.files.zone_names import inside
@@ -58,7 +60,8 @@ def check_acme(document: Document, config: Config) -> None:
             document.add_at(("acme", "edge_accounts", edge), message, "use a name from `edges`")
 
     regions = automatic_regions(config)
-    if not regions and not has_automatic_front_door(config):
+    tcp_listeners = list(automatic_tcp_listeners(config))
+    if not (regions or tcp_listeners or has_automatic_front_door(config)):
         return
     if not config.acme.agree_to_terms and not document.any_invalid_in(("acme",)):
         document.add_at(
@@ -67,9 +70,19 @@ def check_acme(document: Document, config: Config) -> None:
             f"{urlsplit(config.acme.directory).hostname}",
             "read them, and write acme: {agree_to_terms: true}",
         )
-    if regions or len(config.edges) > 1:
+    if regions or tcp_listeners or len(config.edges) > 1:
         _check_store(document, config)
-    count = _count_names(config, regions)
+    names = _https_names(config, regions)
+    for region, listener in tcp_listeners:
+        own_names = tcp_names(config, region, listener)
+        names.update(own_names)
+        if not (own_names or region in regions or document.any_invalid_in(("services",))):
+            document.add_at(
+                ("services",),
+                f"the listener {listener.address} of {region} has no name for `certificates: auto`",
+                f"add a service with tcp_pool: {listener.pool}, or a host name to the region's url",
+            )
+    count = len(names)
     if count > AUTOMATIC_NAMES_MAX:
         message = (
             f"{count} names need automatic certificates, but the limit is {AUTOMATIC_NAMES_MAX}"
@@ -77,8 +90,8 @@ def check_acme(document: Document, config: Config) -> None:
         document.add_at(("services",), message, "use wildcards, or certificate files")
 
 
-def _count_names(config: Config, regions: Sequence[str]) -> int:
-    """Return an upper bound for `automatic_names`, which needs a valid configuration."""
+def _https_names(config: Config, regions: Sequence[str]) -> set[str]:
+    """Return at least the `automatic_names` for HTTPS, which need a valid configuration."""
     urls = [config.regions[region].url for region in regions]
     names: set[str] = set()
     at_front_door = has_automatic_front_door(config)
@@ -87,7 +100,7 @@ def _count_names(config: Config, regions: Sequence[str]) -> int:
             names.update((name, *service.aliases))
             own = (config.regions.keys() & service.regions) - set(service.mirrors(config.regions))
             urls += [service.urls.get(one, config.regions[one].url) for one in own]
-    return len(names.union(map(https_host, set(urls))) - {""})
+    return names.union(map(https_host, set(urls))) - {""}
 
 
 def _check_store(document: Document, config: Config) -> None:

@@ -59,7 +59,14 @@ def check_keys(
             for name, service in services.items()
             if source.region in service.regions
         }
-        hosts = [host for name in served for host in (name, *services[name].aliases)]
+        listen = region.balancer.listen
+        tls_pools = {listener.pool for listener in listen if listener.pool and listener.tls}
+        hosts = [
+            host
+            for name in served
+            if services[name].tcp_pool not in tls_pools
+            for host in (name, *services[name].aliases)
+        ]
         urls = [urlsplit(url) for url in (region.url, *served.values())]
         https_hosts = {
             **failover_names.get(source.region, {}),
@@ -69,7 +76,6 @@ def check_keys(
                 if url.scheme == "https"
             },
         }
-        listen = region.balancer.listen
         _check_listeners(
             source.document, ("balancer", "listen"), listen, checks, hosts, https_hosts
         )
@@ -179,9 +185,12 @@ def _check_listeners(
     ``https_hosts`` are names that only HTTPS clients use, each with the remedy for a missing
     certificate.
     """
-    secure = [
-        (index, listener.tls) for index, listener in enumerate(listen) if listener.tls is not None
-    ]
+    secure = []
+    for index, listener in enumerate(listen):
+        if listener.tls is not None and listener.pool:  # its certificates serve no HTTPS client
+            _check_listener(document, (*path, index, "tls"), listener.tls, checks)
+        elif listener.tls is not None:
+            secure.append((index, listener.tls))
     results = [
         _check_listener(document, (*path, index, "tls"), tls, checks) for index, tls in secure
     ]

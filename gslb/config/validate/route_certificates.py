@@ -23,10 +23,10 @@ from gslb.model import Plan
 
 
 def certified_names(config: Config, plan: Plan) -> dict[str, set[str]]:
-    """Return the names and wildcards with automatic certificates, for each region that has any."""
+    """Return the names and wildcards with automatic certificates, for each region's HTTPS."""
     names: dict[str, set[str]] = {region: set() for region in automatic_regions(config)}
     for name, entry in automatic_names(config, plan).items():
-        for region in entry.regions:
+        for region in entry.regions & names.keys():
             names[region].add(name)
     return names
 

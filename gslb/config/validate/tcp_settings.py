@@ -31,8 +31,7 @@ _ONLY_TUNNEL = "timeouts.tunnel closes idle connections"
 _NEVER_EXCUSED = "with a role or panic: fail, a server that fails its checks is always down"
 
 LISTENER: Table = {
-    **_apply("address", "proxy_protocol", "mode", "tcp"),
-    "tls": "clients speak TLS with the servers, so install the certificate there",
+    **_apply("address", "proxy_protocol", "mode", "tcp", "tls"),
     "redirect_to_https": "redirect in a listener without tcp",
     "http2": f"{_UNCHANGED}, including HTTP/2",
     "name": "only routes use it, and tcp selects the pool",
@@ -62,7 +61,7 @@ POOL: Table = {
     "queue": _NO_QUEUE,  # but see `_PRIMARY_POOL`
     "limits": "use the balancer's client_connections, or the servers' max_connections",
     "sticky": "algorithm: ip_hash keeps a client on one server",
-    "tls": "clients speak TLS with the servers, and checks use health.tls",
+    "tls": "servers get TLS only from the clients of a listener without tls; checks use health.tls",
     "http2": f"{_UNCHANGED}, including HTTP/2",
     "max_body_size": _UNCHANGED,
     "auto_host_rewrite": _UNCHANGED,

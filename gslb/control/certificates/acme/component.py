@@ -434,7 +434,11 @@ class AutomaticCertificates(Component):
 
         It begins to wait if it has none, or not the one that probes need. It goes on until it has
         all that exist, and until the other nodes see it up: or else it would count as down.
+        The names of TCP listeners don't stop HTTP: `with_missing_certificates` drains their services.
         """
+        if not is_automatic(one for one in self._plans.plan.listeners if one.is_https):
+            self._is_waiting = False
+            return
         own_host = https_host(self._plans.plan.regions[self._context.region].url)
         missing = [name for name in self._served_names if self._in_use(name) is None]
         if missing and (

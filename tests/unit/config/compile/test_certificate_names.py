@@ -104,3 +104,55 @@ def test_mirrors_and_a_placeholder_need_no_certificates(tmp_path):
     text = " ".join(notes(config))
     assert "At your DNS provider" not in text
     assert "Add the edges' addresses" in text
+
+
+# TCP listeners
+
+BROKER = "  mqtt.example.com: {regions: [east], aliases: [iot.example.com], tcp_pool: mqtt}\n"
+
+
+def with_tcp_listener(services="", url="http://east.example.com", web=True, https=False):
+    """The files of a cluster whose region `east` has a TCP listener with automatic certificates."""
+    region = EAST.partition("url:")[0] + (
+        f"url: {url}\n"
+        "balancer:\n"
+        "  listen:\n"
+        '    - "0.0.0.0:80"\n'
+        '    - {address: "0.0.0.0:8883", tcp: mqtt, tls: {certificates: auto}}\n'
+        + '    - {address: "0.0.0.0:443", tls: {certificates: auto}}\n' * https
+        + "  routes: [{match: {}, pool: web}]\n" * web
+        + "  pools:\n"
+        "    mqtt: {servers: [10.0.0.1:1883]}\n" + "    web: {servers: [10.0.0.1:80]}\n" * web
+    )
+    return {
+        "gslb.yaml": READY.replace("services:\n", f"services:\n{services}"),
+        "east.yaml": region,
+    }
+
+
+@pytest.mark.parametrize(
+    ("options", "labels"),
+    [
+        ({"services": BROKER}, {"mqtt", "iot"}),
+        ({"services": BROKER, "https": True}, {"mqtt", "iot", "www", "api"}),
+        ({"web": False}, {"www", "api"}),
+        ({}, {"east"}),
+    ],
+    ids=["its services", "beside HTTPS", "a region without HTTP", "the region's name"],
+)
+def test_the_names_of_a_tcp_listener(tmp_path, options, labels):
+    config = loaded(tmp_path, with_tcp_listener(**options), KEY=KEY)
+    names = automatic_names(config, compile_plan(config))
+    assert {name: entry.regions for name, entry in names.items()} == {
+        f"{label}.example.com": {"east"} for label in labels
+    }
+
+
+def test_a_tcp_listener_needs_a_name_and_the_consent(tmp_path):
+    files = with_tcp_listener(url="http://192.0.2.20")
+    [problem] = problems(tmp_path, files, KEY=KEY)
+    assert "0.0.0.0:8883 of east has no name" in problem.message
+    assert "tcp_pool: mqtt" in problem.remedy
+
+    text = " ".join(map(str, problems(tmp_path, files | {"gslb.yaml": CLUSTER})))
+    assert all(word in text for word in ("agree_to_terms", "needs a Redis", "secrets.cluster"))

@@ -95,7 +95,7 @@ def test_an_invalid_route_causes_no_further_errors(tmp_path):
 
 @pytest.mark.parametrize(
     "setting",
-    ["name: smtp", "http2: true", "redirect_to_https: true", "tls: {certificates: auto}"],
+    ["name: smtp", "http2: true", "redirect_to_https: true"],
 )
 def test_an_http_setting_is_refused_in_a_tcp_listener(tmp_path, setting):
     *_, problem = problems(tmp_path, region(listener=setting))
