@@ -45,9 +45,11 @@ DEADLINE_EXCEEDED = b"4"
 _UNIMPLEMENTED = b"12"
 INTERNAL = b"13"
 _UNAVAILABLE = b"14"
+_UNAUTHENTICATED = b"16"
 # The gRPC status for each HTTP status of gslb's own errors. All others become UNAVAILABLE.
 _GRPC_STATUSES = {
     400: INTERNAL,
+    401: _UNAUTHENTICATED,
     404: _UNIMPLEMENTED,
     414: INTERNAL,
     431: INTERNAL,
