@@ -18,6 +18,7 @@ from gslb.model import (
     Redirect,
     Respond,
     Route,
+    ServerTls,
     Split,
     State,
     Status,
@@ -36,6 +37,7 @@ from tests.integration.balancer.proxy.auth.sign_on_server import (
 from tests.integration.balancer.proxy.configured_region import INSIDE, Region
 from tests.integration.balancer.proxy.frontdoor_cluster import WWW, abort, request
 from tests.support.clocks.async_wait import until
+from tests.support.http.http2_server import serving
 from tests.support.measuring.cycles import no_cycles
 from tests.support.proxy.passwords import authorization, sha1_line
 from tests.support.proxy.proxy_harness import (
@@ -105,6 +107,13 @@ async def http1(tmp_path, start, backend):
         yield new_site
 
 
+@pytest.fixture
+async def http2_site(tmp_path, start, backend):
+    new_site = Site(tmp_path, start, backend, is_http2=True)
+    async with new_site.cleanup:
+        yield new_site
+
+
 # The subrequest
 
 
@@ -156,6 +165,24 @@ async def test_a_subrequest_is_retried_at_another_server(site, refusing_port):
     await site.run(sso=lambda _: pool_of([refusing_port, site.sso], "sso"))
     assert [await site.status("/", LOGGED_IN) for _ in range(2)] == [200, 200]
     assert site.running.count("gslb_http_retries_total", pool="sso") >= 1
+
+
+async def test_a_sign_on_pool_may_have_tls(http1, backend, context):
+    secure = await backend(SignOn(), tls=context)
+    tls = ServerTls(verify=False)
+    await http1.run(sso=lambda _: replace(pool_of([secure], "sso"), tls=tls))
+    assert [await http1.status("/", fields) for fields in ({}, LOGGED_IN)] == [401, 200]
+
+
+async def test_a_sign_on_pool_may_have_http2(http1, backend):
+    async def admit(call):
+        call.head(fields=[("x-user", "bob")])
+        await call.send(b"welcome")
+
+    server = await backend(serving(admit))
+    await http1.run(sso=lambda _: replace(pool_of([server], "sso"), http2=True))
+    assert await http1.status("/") == 200
+    assert fields_of(http1.server.heads[0])["x-user"] == "bob"
 
 
 async def test_subrequests_wait_in_the_queue_of_their_pool(site):
@@ -219,6 +246,21 @@ async def test_trailers_name_no_user(http1, path, body):
         writer.write(chunks)
     assert (await one_response(reader))[0] == 200
     assert http1.server.bodies[0].endswith(b"\r\n0\r\nX-Sum: 1\r\n\r\n")
+
+
+async def test_the_trailers_of_http2_name_no_user(http2_site):
+    async def record(backend, reader, writer):
+        backend.bodies.append(await reader.readuntil(b"x-sum: 1\r\n\r\n"))
+        writer.write(backend.reply)
+
+    await http2_site.run(handler=record)
+    client = await http2_site.connect()
+    stream = client.request(method="POST", headers=[*LOGGED_IN.items()], end=False)
+    await client.send(stream, b"a", end=False)
+    client.h2.send_headers(stream, [("x-user", "root"), ("x-sum", "1")], end_stream=True)
+    client.flush()
+    assert (await client.reply(stream)).status == 200
+    assert b"root" not in http2_site.server.bodies[0]
 
 
 async def test_another_spelling_of_a_path_needs_its_login(site):
@@ -349,6 +391,19 @@ async def test_a_password_is_demanded_and_checked(site):
     site.proxy.passwords.set_users({})
     reply = await site.ask("/", ALICE)
     assert (reply.status, reply.fields["x-gslb-error"]) == (503, "passwords_unavailable")
+
+
+async def test_a_grpc_call_without_a_password_is_unauthenticated(http2_site):
+    await http2_site.run(guarded(BASIC))
+    reply = await http2_site.ask("/a.B/C", {"content-type": "application/grpc"}, body=[])
+    assert (reply.status, reply.fields["grpc-status"]) == (200, "16")
+
+
+async def test_a_path_that_may_belong_to_two_routes_needs_both_logins(site):
+    await site.run(guarded(BASIC, path="/admin/*"), guarded())
+    credentials = ALICE, LOGGED_IN, ALICE | LOGGED_IN
+    statuses = [await site.status("/ADMIN/a", one, body=[b"a"]) for one in credentials]
+    assert (statuses, site.server.bodies, len(site.sso.heads)) == ([401, 401, 200], [b"a"], 3)
 
 
 async def test_a_login_that_waits_too_long_for_its_hash_is_no_server_error(http1, monkeypatch):
