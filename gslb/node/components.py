@@ -16,6 +16,7 @@ from gslb.control.balancing.autoscaling.component import Autoscaler
 from gslb.control.balancing.autoscaling.pool_views import PoolViews
 from gslb.control.balancing.limits.component import SharedLimits
 from gslb.control.balancing.limits.server_limits import ServerLimits
+from gslb.control.balancing.passwords import PasswordWatcher
 from gslb.control.balancing.servers.api import ServersApi
 from gslb.control.balancing.servers.component import ServerRegistry
 from gslb.control.balancing.servers.discovery import ServerDiscovery
@@ -238,6 +239,7 @@ class Components:
             # The certificates come before the probes, which use their keys.
             self.certificates,
             self.automatic_certificates,
+            PasswordWatcher(context.node, publisher.renew),
             self.regions.names,
             self.regions,
             self.services,

@@ -31,6 +31,7 @@ from gslb.model import (
     Status,
 )
 from gslb.model.dnssec import StaticSignatures
+from gslb.model.passwords import Users
 from gslb.model.pauses import PauseCounts
 
 
@@ -55,6 +56,13 @@ class NewKeys(Message):
     """Certificates and keys that control has loaded and tested, for the next handshakes."""
 
     keys: TlsSecrets
+
+
+@dataclass(frozen=True, slots=True)
+class NewUsers(Message):
+    """The users of each password file that can be read, by its path."""
+
+    files: Mapping[str, Users]
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,7 +138,7 @@ class ProbeCommand(Message):
 
 
 # The messages that may have any size, in the order in which a worker must receive them.
-BULK = (NewKeys, NewSignatures, NewPlan, NewTables)
+BULK = (NewKeys, NewUsers, NewSignatures, NewPlan, NewTables)
 
 
 # Worker to control

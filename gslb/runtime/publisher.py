@@ -28,6 +28,7 @@ from gslb.runtime.messages import (
     NewPlan,
     NewSignatures,
     NewTables,
+    NewUsers,
     diff,
 )
 
@@ -151,8 +152,8 @@ class Publisher:
         """Send new certificates. Call it before `renew` with a Plan that needs them."""
         self.renew(NewKeys(keys))
 
-    def renew(self, message: NewKeys | NewSignatures | NewPlan | NewTables) -> None:
-        """Send new keys, new signatures, a new Plan or new tables."""
+    def renew(self, message: NewKeys | NewUsers | NewSignatures | NewPlan | NewTables) -> None:
+        """Send new keys, users, signatures or tables, or a new Plan."""
         self._unencoded[type(message)] = message
         self.settle()
 

@@ -472,6 +472,10 @@ class RulesSection(Section):
         "a certificate expires soon, or can't be obtained. It pages if it has expired; for an "
         "automatic certificate, shortly before that",
     )
+    password_file: AlertRule = _row(
+        AlertRule(for_s=30.0),
+        "a password file has a bad line; a page if it can't be read, or has no good line",
+    )
     capacity_short: CapacityRule = _row(
         CapacityRule(for_s=15.0),
         "too little capacity is left: of a region's servers or targets, or of all regions together. The last two page",

@@ -17,6 +17,7 @@ from gslb.common.socket_watch import SocketWatch
 from gslb.common.telemetry import Counters
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import Plan, World
+from gslb.model.passwords import Users
 from gslb.node.worker.data_plane import DataPlane, Send
 from gslb.node.worker.geo_locator import GeoLocator
 from gslb.node.worker.listeners import Listeners
@@ -29,6 +30,7 @@ from gslb.runtime.messages import (
     LimitUsage,
     Message,
     NewKeys,
+    NewUsers,
     Outcomes,
     PauseProgress,
     Permit,
@@ -44,8 +46,8 @@ from gslb.runtime.shared_memory import Row
 class RegionPlane(DataPlane):
     """Runs the proxy and the TCP forwarder in one worker of a region node.
 
-    Both are created when the first World arrives. Keys and sessions that control sends earlier are
-    kept until then.
+    Both are created when the first World arrives. Keys, users and sessions that control sends earlier
+    are kept until then.
     """
 
     def __init__(self, context: NodeContext, index: int, row: Row, send: Send) -> None:
@@ -59,6 +61,7 @@ class RegionPlane(DataPlane):
         self._listeners = Listeners(context, index)
         self._geo = GeoLocator(row.title)
         self._keys = TlsSecrets()
+        self._users: Mapping[str, Users] = {}
         # By pool, the sessions that arrived before the first Plan.
         self._early_sessions: dict[str, tuple[tuple[bytes, str], ...]] = {}
 
@@ -84,6 +87,7 @@ class RegionPlane(DataPlane):
             self._wakeups = SocketWatch(
                 asyncio.get_running_loop(), self._row.event, self._on_wakeup
             )
+            proxy.passwords.set_users(self._users)
             proxy.swap(world)
             # This must precede the first request: fences don't apply to clients without a location.
             self._update_locator(proxy, world.plan)
@@ -150,6 +154,10 @@ class RegionPlane(DataPlane):
             self._listeners.certify(message.keys)
             if proxy is not None:
                 proxy.certify(message.keys)
+        elif isinstance(message, NewUsers):
+            self._users = message.files
+            if proxy is not None:
+                proxy.passwords.set_users(message.files)
         elif proxy is None:
             if isinstance(message, Sessions):
                 self._early_sessions[message.pool] = message.entries

@@ -1,0 +1,38 @@
+"""The users of a password file are credentials (rule 22), and their hashes stay on the host."""
+
+import pytest
+
+from tests.simulation.bundles import apply, apply_command, rollback_command, with_bundles
+from tests.simulation.helpers import start
+from tests.support.proxy.passwords import sha1_line
+
+ADA, BOB, EVE = (sha1_line(name, name) for name in ("ada", "bob", "eve"))
+
+
+def ask_for_passwords(cluster, file):
+    route = {"match": {"path": "/admin/*"}, "pool": "web", "auth": {"basic": {"file": file}}}
+    cluster.file("dublin.yaml").update("balancer", routes=[route, {"match": {}, "pool": "web"}])
+
+
+@pytest.mark.rule(22)
+def test_a_revision_adds_a_user_only_if_the_operator_names_it(new_cluster):
+    cluster = with_bundles(new_cluster)
+    start(cluster)
+    host = cluster.nodes["dublin-a"].config_directory  # no other host gets the files
+    ask_for_passwords(cluster, "old")
+    assert "--accept lockout/users/old" in cluster.output(*apply_command(cluster), exit_code=1)
+
+    (host / "old").write_bytes(ADA + EVE)
+    output = cluster.output(*apply_command(cluster, "--accept", "trust/user"), exit_code=1)
+    assert "trust/user/ada,trust/user/eve" in output
+    assert "{SHA}" not in output
+    apply(cluster, "--accept", "trust/user/ada,trust/user/eve")
+
+    # An edit on the host needs no confirmation, and neither do the users that two files share.
+    (host / "old").write_bytes(ADA + BOB + EVE)
+    (host / "new").write_bytes(ADA + BOB)
+    ask_for_passwords(cluster, "new")
+    apply(cluster)
+
+    assert "--accept trust/user/eve\n" in cluster.output(*rollback_command(cluster), exit_code=1)
+    cluster.output(*rollback_command(cluster, "--accept", "trust/user/eve"))
