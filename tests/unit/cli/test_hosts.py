@@ -49,6 +49,9 @@ services:
   c.app.example.com: {regions: [oslo]}
 """,
     )
+    for region in ("oslo", "rome"):  # for the services without `http`
+        with (directory / f"config/{region}.yaml").open("a") as file:
+            file.write("  routes: [{match: {}, pool: web}]\n")
     return directory
 
 
