@@ -44,6 +44,7 @@ def test_each_of_our_errors_has_a_status_and_a_valid_message(reason):
         )
     )
     statuses = {"no_route": b"12", "bad_rewrite": b"13", "internal_error": b"13"}
+    statuses["login_required"] = b"16"
     assert fields[b"grpc-status"] == statuses.get(reason, b"14")
     assert fields[b"grpc-message"].isascii() and b"%" not in fields[b"grpc-message"]
     assert b"content-length" not in fields

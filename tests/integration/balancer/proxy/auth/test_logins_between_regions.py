@@ -23,6 +23,7 @@ from gslb.model import (
     Sticky,
     World,
 )
+from gslb.steering.policy import POLICIES
 from tests.integration.balancer.proxy.auth.sign_on_server import SignOn, guarded, response
 from tests.integration.balancer.proxy.frontdoor_cluster import WWW, request
 from tests.integration.balancer.proxy.grpc_cluster import GrpcCluster
@@ -54,13 +55,19 @@ def failing_checks(*servers):
 class Site:
     """One of two regions. Its server responds with the region's name."""
 
-    async def run(self, name, start, backend, ports, **pool):
+    async def run(self, name, start, backend, ports, policy="failover", **pool):
         self.sign_on = SignOn()
         self.sso = await backend(self.sign_on)
         self.server = await backend(reply=response(200, body=name.encode()))
         web = replace(pool_of([self.server]), **pool)
         routes = (guarded(),)
         plan = region_plan(name, [], ports, pool=web, routes=routes, spillover=Spillover.ALWAYS)
+        service = replace(
+            plan.services[WWW],
+            chain=(POLICIES.get(policy)(),),
+            is_active_passive=policy == "leader",
+        )
+        plan = replace(plan, services={WWW: service})
         rule = compile_region_failover(
             "proxy", plan.regions[name], plan.services, routes, sessions=True
         )
@@ -104,7 +111,7 @@ def two(start, backend):
 
 @pytest.mark.parametrize("why", LEAVING)
 async def test_a_request_that_leaves_is_judged_only_by_the_other_region(two, why):
-    eu, us = await two()
+    eu, us = await two(policy="leader" if why == "leader" else "failover")
     eu.sees(**LEAVING[why])
     assert (await eu.ask()).status == 401
     assert (await eu.ask(COOKIE)).whole == b"us-east"
@@ -191,7 +198,7 @@ async def test_a_session_is_followed_to_its_region_and_back(two):
 
 
 async def test_a_request_follows_a_leader_that_is_elected_during_its_login(two):
-    eu, _ = await two()
+    eu, _ = await two(policy="leader")
     eu.sign_on.may_answer.clear()
     task = asyncio.ensure_future(eu.ask(COOKIE))
     await until(lambda: eu.sso.heads)
