@@ -13,7 +13,6 @@ from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.region import BalancerSection
-from gslb.config.validate.routes import pools_named
 
 # For each key: APPLIES, or what to do instead, or a table of the keys below it.
 Table: TypeAlias = Mapping[str, "str | Table | None"]
@@ -85,7 +84,7 @@ def check_tcp_settings(document: Document, balancer: BalancerSection) -> None:
 
     if document.any_invalid_in(("balancer", "routes")):
         return  # an invalid route may use any pool
-    routed = {name for route in balancer.routes for _, name in pools_named(route)}
+    routed = {name for route in balancer.routes for _, name in route.pools_named()}
     forwarded = balancer.tcp_pools
     for name, pool in balancer.pools.items():
         path: KeyPath = ("balancer", "pools", name)
