@@ -19,6 +19,7 @@ from gslb.admin.access_file import ACCESS_FILE
 from gslb.admin.reload_responses import ReloadPreview, ReloadResult
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
 from gslb.cli.cluster import find_access, host_urls, node_urls
+from gslb.cli.older_nodes import unchecked_findings, upgrade_advice
 from gslb.cli.options import (
     DIRECTORY,
     accept_findings_option,
@@ -55,7 +56,7 @@ from gslb.control.rollout.commit import Commit, NodeProgress, Standing, Urgency,
 from gslb.control.rollout.models import CandidateState, RegionChanges, RolloutOverview
 from gslb.control.rollout.transitions import TRIAL_DEADLINE_S
 from gslb.errors import ConfigError, GslbError, InvalidBundle
-from gslb.model.findings import ConfigFinding, accept_option, parse_names
+from gslb.model.findings import ConfigFinding, accept_option, parse_names, unaccepted
 from gslb.model.identifiers import NodeId, is_region_node
 from gslb.tools.init.host_folders import load_without_secrets
 
@@ -304,7 +305,10 @@ def _first_preview(session: RolloutSession, urls: Sequence[str], bundle: bytes) 
 
 
 def _show_plan(
-    session: RolloutSession, manifest: Manifest, previews: Sequence[BundlePreview]
+    session: RolloutSession,
+    manifest: Manifest,
+    previews: Sequence[BundlePreview],
+    own_findings: Sequence[ConfigFinding],
 ) -> None:
     """Print the changes, and end the command if they have findings."""
     result = session.result
@@ -323,7 +327,7 @@ def _show_plan(
         session.say(f"  note: {note}")
 
     # Edges have different clients, so their figures for the same finding differ.
-    findings: list[ConfigFinding] = []
+    findings = unaccepted(own_findings, manifest.accepted)
     for preview in previews:
         known = {finding.name for finding in findings}
         findings += [finding for finding in preview.findings if finding.name not in known]
@@ -332,6 +336,26 @@ def _show_plan(
         lines = ["This needs a confirmation:", *(finding.text for finding in findings)]
         advice = _advice(findings, manifest)
         raise Ended(EXIT_ERROR, "\n  ".join(lines) + f"\nNothing was changed. {advice}")
+
+
+def _version_findings(
+    session: RolloutSession, config: Config, options: _Options
+) -> list[ConfigFinding]:
+    """Return the findings about older nodes that can't check a revision. Emergencies have none."""
+    if options.urgency.leaves_nodes_behind:
+        return []
+    sites = _sites(session, config, options)
+    present = {node for node in session.heard if NodeId.parse(node).name in sites}
+    present -= {*options.without}
+    # A rolling upgrade may have replaced these under other names.
+    gone = {node for view in session.views for node in view.stopped if is_region_node(node)}
+    remaining = {*config.edges, *config.balancers, *sites} - _keyless(config)
+    older = {
+        node: version
+        for node, version in session.older_nodes().items()
+        if NodeId.parse(node).name in remaining and node not in gone - present
+    }
+    return list(unchecked_findings(present, older))
 
 
 def _revoked(previews: Sequence[BundlePreview]) -> list[str]:
@@ -365,7 +389,7 @@ def _commit(
     packed: str = "",
 ) -> str:
     """Show the plan, carry it out, and return the summary of a success."""
-    _show_plan(session, manifest, previews)
+    _show_plan(session, manifest, previews, _version_findings(session, config, options))
     if options.dry_run:
         return DRY_RUN
     verb = "Roll back" if manifest.is_rollback else "Apply this to"
@@ -470,6 +494,12 @@ def _failure(session: RolloutSession, commit: Commit) -> str:
     ]
     if not step.nodes:
         sentences.append("Nothing was changed.")
+        refusing = [
+            node
+            for node in commit.nodes_in("failed")
+            if (candidate := commit.candidate_at(node)) and not candidate.findings
+        ]
+        sentences.append(upgrade_advice(refusing, session.older_nodes()) if refusing else "")
     elif lost:
         sentences.append(
             f"Nothing was confirmed: all nodes roll back within {TRIAL_DEADLINE_S:g} s."

@@ -16,6 +16,7 @@ from gslb.admin.access_file import AccessUrl, AdminUrl
 from gslb.admin.responses import ErrorResponse
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
 from gslb.cli.layout import echo, verbatim
+from gslb.cli.older_nodes import ListedNode, NodeList, older_versions, upgrade_advice
 from gslb.cli.options import exit_on_signals
 from gslb.common import json_documents
 from gslb.config.files.bundle import Manifest, serialized, sign
@@ -214,6 +215,14 @@ class RolloutSession:
     def views(self) -> list[RolloutOverview]:
         return list(self.overviews.values())
 
+    def older_nodes(self) -> dict[str, str]:
+        """Return the versions of the nodes that are older than this command, as far as known."""
+        listed: list[ListedNode] = []
+        for url in self.overviews:
+            with contextlib.suppress(client.RequestFailed):
+                listed += self._request(url, "/nodes", NodeList).nodes
+        return older_versions(listed)
+
     def preview(self, url: str, bundle: bytes) -> BundlePreview:
         """Let an edge check a bundle. A failure ends the command, and says how to get past the edge."""
         name = self.overviews[url].node
@@ -222,7 +231,9 @@ class RolloutSession:
             return self._request(url, "/bundle", BundlePreview, **options)
         except client.RequestFailed as error:
             lines = ["\n  ".join([f"{name}: {error}", *problems_of(error)]), "Nothing was changed."]
-            if len(self.overviews) > 1:
+            if problems_of(error) and (advice := upgrade_advice([name], self.older_nodes())):
+                lines.append(advice)
+            elif len(self.overviews) > 1:
                 lines.append(f"If {name} itself is broken, add `--without {name}`.")
             raise GslbError("\n".join(lines)) from None
 
