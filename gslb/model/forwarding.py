@@ -22,6 +22,9 @@ class Forwarding:
             servers are the service's regions, under their names.
         max_rate: How many requests per second one worker forwards, or 0 for no limit.
         error_pages: Those of each region, for the errors of requests that it doesn't answer.
+        service_pages: The error pages of each service, which come before those of its regions.
+        never_redirected: The services that aren't redirected at a limit either, because their
+            routes or logins wouldn't work at a region's URL.
         buffering: For each region whose file is known, its routes with how they buffer.
     """
 
@@ -30,9 +33,14 @@ class Forwarding:
     max_rate: int = 0
     error_pages: Mapping[str, Mapping[int, ErrorPage]] = field(default_factory=dict)
     buffering: Mapping[str, tuple[tuple[Route, Buffering], ...]] = field(default_factory=dict)
+    service_pages: Mapping[str, Mapping[int, ErrorPage]] = field(default_factory=dict)
+    never_redirected: frozenset[str] = frozenset()
 
     def mode_of(self, service: str) -> FrontDoorMode:
         return self.modes.get(service, "redirect")
+
+    def page_of(self, service: str, status: int) -> ErrorPage | None:
+        return self.service_pages.get(service, {}).get(status)
 
     @staticmethod
     def pool_of(service: str) -> str:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import cache
 
@@ -86,7 +87,36 @@ def compile_forwarding(
         for name, section in config.balancers.items()
         if modes
     }
-    return Forwarding(modes, balancer, door.max_rate or 0, error_pages, buffering)
+    service_pages = {
+        name: {int(status): page for status, page in service.http.error_pages.items()}
+        for name, service in config.services.items()
+        if service.http is not None and service.http.error_pages
+    }
+    return Forwarding(
+        modes,
+        balancer,
+        door.max_rate or 0,
+        error_pages,
+        buffering,
+        service_pages,
+        frozenset(_never_redirected(config, modes)),
+    )
+
+
+def _never_redirected(config: Config, modes: Mapping[str, FrontDoorMode]) -> Iterator[str]:
+    """Yield the services in the mode `proxy` whose `http` works only at their own names."""
+    urls = {
+        name: [(one, service.urls.get(one, config.regions[one].url)) for one in service.regions]
+        for name, service in config.services.items()
+        if service.uses_http
+    }
+    users = Counter(url for own in urls.values() for url in own)
+    for name, mode in modes.items():
+        http = config.services[name].http
+        if mode != "proxy" or http is None:
+            continue
+        if http.has_sign_on or any(users[url] > 1 for url in urls[name]):
+            yield name
 
 
 def _buffering_by_route(

@@ -15,7 +15,7 @@ this module also has to redirect later requests on that connection.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from http import HTTPStatus
 from itertools import chain
@@ -316,12 +316,15 @@ class ForwardingRules(Rules):
         is_for_edge = exchange.method in SAFE and self._service_of(exchange) is None
         return is_for_edge and exchange.target == WELL_KNOWN
 
-    def error_page(self, regions: Iterable[str], status: int) -> ErrorPage | None:
-        """Return the page of the first of these regions that has one for the status."""
-        pages = self._proxy.world.plan.forwarding.error_pages
-        return next(
-            (pages[name][status] for name in regions if status in pages.get(name, ())), None
+    def error_page(self, exchange: ForwardedExchange, status: int) -> ErrorPage | None:
+        """Return the page of the service, or else that of the first tried region that has one."""
+        forwarding = self._proxy.world.plan.forwarding
+        host = self._service_of(exchange) if exchange.route is not None else None
+        pages = (
+            forwarding.error_pages.get(name, {}).get(status) for name in exchange.tried_regions
         )
+        own = forwarding.page_of(host.service, status) if host is not None else None
+        return own or next(filter(None, pages), None)
 
     def _service_of(self, exchange: HttpExchange) -> ServiceHost | None:
         return self._proxy.redirects.service_host(exchange.host.encode())
@@ -414,7 +417,8 @@ class ForwardingRules(Rules):
     def redirect_if_harmless(self, exchange: ForwardedExchange) -> OwnResponse | None:
         """Return a redirect for a request that is over a limit, unless that would break it."""
         proxy = self._proxy
-        is_harmless = survives_redirect(exchange.head, len(exchange.head))
+        may_move = exchange.service.service not in proxy.world.plan.forwarding.never_redirected
+        is_harmless = may_move and survives_redirect(exchange.head, len(exchange.head))
         choice = self._choose_region(exchange) if is_harmless else None
         if choice is not None and not exchange.uses_tls:
             choice = choice.for_http or choice
@@ -568,7 +572,7 @@ class ForwardingHandler(RequestHandler):
 
     def _error_page(self, status: int) -> ErrorPage | None:
         """Stand in for the regions that have not answered."""
-        return self._rules.error_page(self.exchange.tried_regions, status)
+        return self._rules.error_page(self.exchange, status)
 
     def fail(self, reason: str) -> None:
         """Try the next region if the request is unsent or repeatable, or else send the error.

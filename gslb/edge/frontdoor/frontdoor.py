@@ -48,6 +48,7 @@ from gslb.http.request_head import (
     request_parser,
 )
 from gslb.model import Address, World
+from gslb.model.routes import ErrorPage
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import client_unit
 
@@ -240,6 +241,11 @@ class FrontDoorConnection(RedirectConnection):
             redirect = checked(adapted, service_host, (b"https" if has_tls else b"http",))
         self._vote(head.host.decode("ascii"), client, HTTPStatus.FOUND)
         return self._redirect(redirect, head.method, head.target, service_host), redirect.region
+
+    def _error_page(self, host: str, status: int, /) -> ErrorPage | None:
+        runtime = self.runtime
+        requested = runtime.redirects.service_host(host.encode())
+        return requested and runtime.world.plan.forwarding.page_of(requested.service, status)
 
     def _answer_error(
         self, error: HttpError, client: Address, received: Request, specials: Specials

@@ -27,6 +27,7 @@ from gslb.http.request_head import NO_SPECIALS, TARGET_BYTES_MAX, RequestHead, S
 from gslb.http.sweeper import Sweep, surviving
 from gslb.http.variables import RequestVariables
 from gslb.model import Address
+from gslb.model.routes import ErrorPage
 
 SWEEP_INTERVAL_S = 0.5
 # A redirect may change any other method to GET, unless its status forbids that.
@@ -199,6 +200,9 @@ class RedirectConnection(HttpConnection, ABC):
             details = runtime.access_log.lines.with_variables(details, variables)
         return response, details
 
+    def _error_page(self, _host: str, _status: int, /) -> ErrorPage | None:
+        return None
+
     def _answer_error(
         self, error: HttpError, client: Address, received: Request, specials: Specials
     ) -> None:
@@ -215,6 +219,7 @@ class RedirectConnection(HttpConnection, ABC):
             runtime.date,
             close=True,
             to_head=to_head,
+            page=self._error_page(received.host, error.status),
         )
         details = Details(request_id, error.reason, tries=0)
         response, details = self._edited(response, details, received, specials)
