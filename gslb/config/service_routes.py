@@ -17,7 +17,7 @@ from gslb.config.files.source import RouteList, Source
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection
-from gslb.config.schema.service_routes import NoRoute
+from gslb.config.schema.service_routes import ImplicitRoute, NoRoute
 from gslb.config.schema.services import ServiceSection
 from gslb.http.request import host_name
 from gslb.model.regions import authority
@@ -59,7 +59,7 @@ def add_service_routes(main: Source[ClusterFile], regions: Sequence[Source[Regio
             source.unrouted_pools = source.pools - named
         if of_services:
             implicit = sorted(source.unrouted_pools - balancer.tcp_pools)
-            rest = own.routes or [RouteSection.model_construct(pool=one) for one in implicit[:1]]
+            rest = own.routes or [ImplicitRoute.model_construct(pool=one) for one in implicit[:1]]
             balancer = balancer.model_copy(update={"routes": (*of_services, *rest)})
             source.model = source.model.model_copy(update={"balancer": balancer})
 

@@ -42,6 +42,7 @@ _PER_HOST_KEYS = {
 
 def fingerprints(config: Config, *, edge: bool) -> dict[str, str]:
     """Return a node's fingerprints by kind; see `KINDS` in control/cluster/nodes/differences.py."""
+    config = config.as_written()
     secrets = config.secrets
     key = blake2b(
         "".join(secrets.cluster[:1]).encode(), digest_size=32, person=_PERSONALIZATION

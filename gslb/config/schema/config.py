@@ -11,6 +11,7 @@ from pydantic import Field, InstanceOf
 
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.region import BalancerSection, RegionFile
+from gslb.config.schema.service_routes import ImplicitRoute, ServiceRoute
 from gslb.errors import ConfigProblem, NoBalancer, UnknownName
 from gslb.model import SharedBytes
 
@@ -55,6 +56,16 @@ class Config(ClusterFile):
         """Whether a node may hear from others. Without `edges`, there can be any number of them."""
         is_single_node = len(self.edges) == 1 and not self.balancers
         return bool(self.state.redis) and not is_single_node
+
+    def as_written(self) -> Config:
+        """Return it with only the routes of their own files in the regions, for comparing files."""
+        regions = dict(self.regions)
+        for name, balancer in self.balancers.items():
+            added = ServiceRoute, ImplicitRoute
+            routes = tuple(route for route in balancer.routes if not isinstance(route, added))
+            own = balancer.model_copy(update={"routes": routes})
+            regions[name] = regions[name].model_copy(update={"balancer": own})
+        return self.model_copy(update={"regions": regions})
 
     def region_of(self, name: str) -> RegionFile:
         """Return the region with this name, or raise `UnknownName`."""

@@ -51,6 +51,10 @@ class NoRoute(ServiceRoute):
     """Responds with 404 if no route of a service matches, so that no route of the region does."""
 
 
+class ImplicitRoute(RouteSection):
+    """The route to a region's only pool that no service names, if its file has no routes."""
+
+
 class HttpSection(RouteSettings):
     """The routes of a service, for all its regions: see docs/howto/site-routes.md.
 

@@ -12,7 +12,7 @@ from gslb.config.schema.config import Config
 def changed_settings(old: Config, new: Config) -> list[str]:
     """Return keys such as `services.www.regions`. Values are omitted, since they may be secret."""
     keys = []
-    for section, *path in _differences(old, new):
+    for section, *path in _differences(old.as_written(), new.as_written()):
         if section == "zone_images":
             keys.append(f"zones.{path[0]}.records")
         elif section not in {"zone_notes", "tolerated"}:
