@@ -34,6 +34,7 @@ from gslb.config.validate.hosts import check_hosts
 from gslb.config.validate.keys import check_keys
 from gslb.config.validate.logins import check_logins
 from gslb.config.validate.nginx_syntax import check_nginx_syntax
+from gslb.config.validate.password_files import check_password_files
 from gslb.config.validate.reachability import check_reachability
 from gslb.config.validate.secrets import check_secrets
 from gslb.config.validate.services import check_region_names
@@ -146,6 +147,7 @@ def load(
     documents = [main.document, *(source.document for source in regions)]
     if keys is not None and keys.files:
         check_keys(main, regions, keys, config)
+        check_password_files(regions, keys)
     if keys is not None and keys.now is not None:
         check_urls(main, regions)
         check_hosts(main, regions)

@@ -162,9 +162,10 @@ class SteadyClient:
         failures: The responses other than 200, and the errors.
     """
 
-    def __init__(self, cluster: Cluster, region: str) -> None:
+    def __init__(self, cluster: Cluster, region: str, host: str = NEAREST) -> None:
         self._topology = cluster.topology
         self._address = address_of(cluster, region)
+        self._host = host
         self.region = ""
         self.failures: list[object] = []
         self._task = current_process.get().start(self._run())
@@ -188,5 +189,6 @@ class SteadyClient:
     async def _get(self) -> str:
         reader, writer = await asyncio.open_connection(self._address, HTTP_PORT)
         with contextlib.closing(writer):
-            writer.write(f"GET / HTTP/1.1\r\nHost: {NEAREST}\r\nConnection: close\r\n\r\n".encode())
+            head = f"GET / HTTP/1.1\r\nHost: {self._host}\r\nConnection: close\r\n\r\n"
+            writer.write(head.encode())
             return (await reader.read()).decode()

@@ -92,7 +92,7 @@ def _client_schemes(
     balancer: BalancerSection, region: Region, routes: Sequence[Route]
 ) -> dict[str, str]:
     """Return the scheme of the clients of each HTTP pool: https, if any of them can use it."""
-    tls_names = {listener.name for listener in balancer.listen if listener.tls}
+    tls_names = {listener.name for listener in balancer.listen if listener.is_https}
     # Without a listener for it, a proxy in front of the node terminates TLS.
     has_tls = bool(tls_names) or region.url.startswith("https:")
     schemes: dict[str, str] = {}

@@ -341,7 +341,7 @@ def _note_unencrypted_failover(config: Config) -> Iterator[str]:
         name
         for name, balancer in config.balancers.items()
         if balancer.region_failover != "refuse"
-        and any(listen.tls is not None for listen in balancer.listen)
+        and any(listen.is_https for listen in balancer.listen)
     }
 
     unencrypted = [
@@ -452,7 +452,7 @@ def _checks_content(rule: CheckRule | None) -> bool:
 def _note_untrusted_proxies(config: Config) -> Iterator[str]:
     """Note regions behind a balancer that terminates TLS and isn't a trusted proxy."""
     for name, balancer in config.balancers.items():
-        has_tls = any(listen.tls is not None for listen in balancer.listen)
+        has_tls = any(listen.is_https for listen in balancer.listen)
         if (
             config.regions[name].url.startswith("https:")
             and not has_tls

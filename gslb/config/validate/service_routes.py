@@ -34,9 +34,14 @@ def check_service_routes(main: Source[ClusterFile], regions: Sequence[Source[Reg
         service = cluster.services[written.service]
         check_route_list(written, dict.fromkeys(service.aliases, written.service))
         _check_against_service(written, service)
+    redirecting = {
+        source.region
+        for source in regions
+        if source.balancer is not None and source.balancer.region_failover == "redirect"
+    }
     for source in regions:
         if len(source.route_lists) > 1:
-            _check_hosts(main.document, cluster, source)
+            _check_hosts(main.document, cluster, source, redirecting - {source.region})
             _check_logins(source)
 
 
@@ -75,8 +80,13 @@ def _check_against_service(written: RouteList, service: ServiceSection) -> None:
 # Hosts
 
 
-def _check_hosts(document: Document, cluster: ClusterFile, source: Source[RegionFile]) -> None:
-    """Report the services and routes of a region whose hosts the routes of a service would take."""
+def _check_hosts(
+    document: Document, cluster: ClusterFile, source: Source[RegionFile], redirecting: set[str]
+) -> None:
+    """Report hosts in a region that would get the routes of another service, or not their own.
+
+    `redirecting` are the other regions that send clients to its URLs while they can't serve them.
+    """
     assert source.model is not None
     local = {name: one for name, one in cluster.services.items() if source.region in one.regions}
     urls = {
@@ -100,6 +110,13 @@ def _check_hosts(document: Document, cluster: ClusterFile, source: Source[Region
             other = next(other for other in urls if urls[other] == url and other != name)
             message = f"{other} has this URL, too, so its requests can't get this service's routes"
             document.add_at((*path, "urls", source.region), message, "write another host")
+        elif service.http and users[url] > 1 and not redirecting.isdisjoint(service.regions):
+            message = (
+                f"clients that `region_failover: redirect` sends to {url} wouldn't get its routes, "
+                "because other services have this URL, too"
+            )
+            remedy = "give it `urls` of its own, or let its regions forward requests"
+            document.add(document.line(*path), message, remedy, path)
         elif has_own_url or (users[url] == 1 if service.http else by_url):
             hosts.append(url)
 

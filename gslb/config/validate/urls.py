@@ -263,7 +263,7 @@ def _find_captured_services(
     without any conditions count.
     """
     routes = index.routes
-    position = next((one for one in index.positions(*names) if takes_all(routes[one])), None)
+    position = next((one for one in index.positions(*names) if routes[one].match.takes_all), None)
     if position is None or len(names) < 2:
         return
 
@@ -273,15 +273,10 @@ def _find_captured_services(
         if not route_serves(first, name):
             later = [routes[one] for one in index.positions(name) if one > position]
             last = next(
-                (count for count, route in enumerate(later) if takes_all(route)), len(later)
+                (count for count, route in enumerate(later) if route.match.takes_all), len(later)
             )
             if any(_destination(route) != _destination(first) for route in later[: last + 1]):
                 yield name, owner, position
-
-
-def takes_all(route: RouteSection) -> bool:
-    """Return whether a route matches all requests for its host."""
-    return route.match.takes_all
 
 
 def _destination(route: RouteSection) -> tuple[object, ...]:

@@ -42,6 +42,11 @@ ROUTES = "  routes:\n"
 URLS = "urls: {west: 'http://w.s#.example.com', east: 'http://e.s#.example.com'}"
 DOOR = {"listen: []": "listen: [0.0.0.0:80]"}
 STICKY = {"p#: {": "p#: {sticky: {domain: s#.example.com}, "}
+IN_SERVICES = {"{match: {host: s#.example.com}, pool: p#}": "{pool: web}"}
+HTTP = (
+    "http: {allow: [10.0.0.0/8], auth: {forward: {pool: web, path: /a, headers: [X-U#]}}, "
+    "routes: [{match: {path: /a}, pool: p#, auth: none}, {match: {path: /b/*}, pool: p#}]}"
+)
 # For each kind of configuration, what is replaced in these files.
 VALID = {
     "hosts": {},
@@ -55,6 +60,8 @@ VALID = {
         + "    - {match: {host: s#.example.com, path: /a}, pool: web, allow: [10.0.0.0/8]}\n"
         + "    - {match: {host: s#.example.com, path: '/**a'}, pool: web}\n"
     },
+    "routes in services": {**DOOR, **IN_SERVICES, "east]}": f"east], {HTTP}}}"},
+    "routes in services with URLs": {**DOOR, **IN_SERVICES, "east]}": f"east], {URLS}, {HTTP}}}"},
     "headers": {
         "  s#.example.com:": "  www.example.com:",
         "host: s#.example.com": "headers: {X-Version: a, X-Tenant: t#}",
@@ -62,6 +69,7 @@ VALID = {
 }
 INVALID = {
     "captured services": {**DOOR, **STICKY},
+    "routes around logins": {"east]}": f"east], {HTTP}}}"},
     "unknown pools": {"pool: p#": "pool: q#"},
     "unserved names": {"host: s#.example": "host: s#.exmaple"},
     "unreachable routes": {ROUTES: ROUTES + "    - {match: {}, pool: web}\n"},

@@ -8,9 +8,12 @@ from click.testing import CliRunner
 
 from gslb.balancer.routing.router import Router
 from gslb.cli.check import check
+from gslb.config.compile.fingerprints import fingerprints
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
 from gslb.config.validate.notes import notes
+from gslb.control.plans.changed_settings import changed_settings
+from gslb.control.rollout.route_changes import region_changes
 from gslb.errors import ConfigError
 from gslb.http.request import Request
 from gslb.model import ForwardAuth, Respond
@@ -249,6 +252,15 @@ def test_single_sign_on_defaults_to_the_proxy_mode(tmp_path, keys, mode):
     assert forwarding.mode_of("app.example.com") == mode
 
 
+def test_a_change_of_a_service_is_no_change_of_the_regions_files(tmp_path):
+    old = config_of(tmp_path, service("shop", TO_WEB))
+    new = config_of(tmp_path, service("shop", "routes: [{pool: app}]"))
+    assert changed_settings(old, new) == ["services.shop.example.com.http.routes"]
+    different = fingerprints(old, edge=False).items() ^ fingerprints(new, edge=False).items()
+    assert {kind for kind, _ in different} == {"configuration"}
+    assert region_changes(old, new).changed == ["east", "west"]  # they must still try it
+
+
 # Errors
 
 APP = service("app", f"routes: [{{match: {{path: /admin}}, pool: app, auth: {SIGN_ON}}}]")
@@ -300,6 +312,16 @@ def test_a_redirected_service_needs_a_url_of_its_own(tmp_path):
     assert message.endswith("wouldn't get its routes, because app.example.com has this URL, too")
     assert found("frontdoor: {mode: proxy}") == []
     assert found("urls: {west: 'http://w.example.com', east: 'http://e.example.com'}") == []
+
+
+def test_a_region_may_not_redirect_to_a_shared_url(tmp_path):
+    east = REGION + "  region_failover: redirect\n"
+    found = errors(tmp_path, service("a", TO_WEB), service("b"), east=east, routes="{pool: app}")
+    ((file, line, message),) = found
+    assert (file, line) == ("gslb.yaml", SERVICES_LINE)
+    assert (
+        "`region_failover: redirect` sends to west.example.com wouldn't get its routes" in message
+    )
 
 
 def test_two_services_may_not_have_the_same_urls(tmp_path):
