@@ -20,7 +20,7 @@ from gslb.config.validate.failover_notes import failover_notes
 from gslb.config.validate.other_hosts import other_host_notes
 from gslb.config.validate.region_notes import region_notes
 from gslb.config.validate.route_differences import route_notes
-from gslb.config.validate.service_routes import other_balancer_notes
+from gslb.config.validate.service_routes import service_route_notes
 from gslb.config.validate.urls import (
     forwarding_notes,
     frontdoor_timeout_notes,
@@ -111,7 +111,7 @@ def notes(config: Config) -> list[str]:
         *failover_notes(config, plan),
         *route_notes(config, plan),
         *region_notes(config),
-        *other_balancer_notes(config),
+        *service_route_notes(config),
         *other_host_notes(config, plan),
         *forwarding_notes(config),
         *mode_notes(config),

@@ -45,7 +45,30 @@ def check_service_routes(main: Source[ClusterFile], regions: Sequence[Source[Reg
             _check_logins(source)
 
 
-def other_balancer_notes(config: Config) -> Iterator[str]:
+def service_route_notes(config: Config) -> Iterator[str]:
+    """Note routes that have no effect where their author may expect one."""
+    yield from _note_other_balancers(config)
+    yield from _note_unreached_routes(config)
+
+
+def _note_unreached_routes(config: Config) -> Iterator[str]:
+    """Note routes for certain paths of any host, in regions whose services all have their own."""
+    services = config.services.values()
+    moved = {region for one in services if one.http for region in one.regions}
+    moved -= {
+        region for one in services if one.uses_http and not one.http for region in one.regions
+    }
+    for name, balancer in config.balancers.items():
+        if name in moved and any(
+            route.matches_any_host and not route.match.takes_all for route in balancer.routes
+        ):
+            yield (
+                f"{name}: the routes in its file get no requests of its services, which all have "
+                "`http`. Move them to `http.routes` in gslb.yaml, or give them a `host`"
+            )
+
+
+def _note_other_balancers(config: Config) -> Iterator[str]:
     """Note the regions in which the routes of a service have no effect."""
     affected: dict[frozenset[str], list[str]] = {}
     balancers = config.balancers

@@ -172,8 +172,8 @@ def test_a_spare_pool_gets_no_implicit_route(tmp_path):
 
 def test_a_pool_that_a_service_names_gets_no_implicit_route(tmp_path):
     app = service("app", "routes: [{pools: {app: 1, web: 0}, mirror: {pool: sso}}]")
-    message = "no route serves www.example.com: its clients would get 404 in this region"
-    assert [error[2] for error in errors(tmp_path, app, service("www"))] == [message]
+    message = "no route serves www.example.com: its clients would get 404"
+    assert errors(tmp_path, app, service("www")) == [("gslb.yaml", SERVICES_LINE + 1, message)]
 
 
 # Settings for all routes
@@ -382,6 +382,16 @@ def test_the_errors_of_a_regions_own_routes_keep_their_lines(tmp_path):
     routes = "\n    {match: {path: /a}, pool: app},\n    {pool: wbe}"
     found = errors(tmp_path, service("shop", TO_WEB), routes=routes)
     assert found == [("west.yaml", ROUTES_LINE + 2, "there is no pool 'wbe'")]
+
+
+@pytest.mark.parametrize(
+    ("match", "others", "has_note"),
+    [("path: /a", "", True), ("path: /a", service("www"), False), ("", "", False)],
+)
+def test_a_route_of_a_region_that_no_service_reaches_gets_a_note(tmp_path, match, others, has_note):
+    routes = f"{{match: {{{match}}}, redirect: {{to: /b}}}}"
+    config = config_of(tmp_path, service("shop", TO_WEB), others, routes=routes)
+    assert any("get no requests of its services" in note for note in notes(config)) == has_note
 
 
 def test_a_region_with_another_balancer_gets_a_note(tmp_path):
