@@ -136,8 +136,8 @@ def _protocol_conflict(listener: Listener, url: str) -> Conflict | None:
             "write the URL of the proxy in front of it, or of another listener",
         )
 
-    # A TCP listener passes the bytes on, so the protocol is up to its servers.
-    if listener.pool:
+    # A TCP listener without TLS passes the bytes on, so the protocol is up to its servers.
+    if listener.pool and listener.tls is None:
         return None
 
     # Clients would end up at a host and port for which no route or certificate is checked.
@@ -370,7 +370,8 @@ def _route_conflict(
 
 def _check_pools(document: Document, balancer: BalancerSection) -> None:
     """Report checks of the type ``tls`` that no server of the pool can pass."""
-    passed_through = balancer.tcp_pools  # their clients may speak TLS with the servers
+    # The clients of these pools may speak TLS with the servers.
+    passed_through = {one.pool for one in balancer.listen if one.pool and one.tls is None}
     for name, pool in balancer.pools.items():
         if pool.health is None or not isinstance(pool.health.check.request(), Handshake):
             continue

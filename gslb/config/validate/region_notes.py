@@ -245,9 +245,7 @@ def _note_sessions(config: Config) -> Iterator[str]:
     """Note sticky sessions that browsers reject, or that end when a client changes regions."""
     domains = {domain for name in config.services for domain in domains_of(name)}
     for name, balancer in config.balancers.items():
-        plain = not balancer.trusted_proxies and all(
-            listener.tls is None for listener in balancer.listen
-        )
+        plain = not (balancer.trusted_proxies or any(one.is_https for one in balancer.listen))
         for pool, section in balancer.pools.items():
             sticky = section.sticky
             refused = f"{name}: browsers refuse the session cookie of the pool {pool}"

@@ -192,3 +192,32 @@ def test_a_listener_that_may_be_behind_a_proxy_is_not_checked_and_nodes_start_wi
         else contextlib.nullcontext()
     ):
         load(tmp_path, environment={}, keys=KeyChecks(None, time.time()))
+
+
+def refusals(folder, changes):
+    """The problems of files in which `TLS` stands for a listener's certificate."""
+    authority = Authority(folder)
+    pair = authority.issue(WWW)
+    tls = {"certificates": [{"certificate": str(pair.certificate), "key": str(pair.key)}]}
+    files = {name: text.replace("TLS", json.dumps(tls)) for name, text in changes.items()}
+    with pytest.raises(ConfigError) as error:
+        load(write(folder, FILES | files), environment={}, keys=KeyChecks(now=time.time()))
+    return [f"{one.message}: {one.remedy}" for one in error.value.problems]
+
+
+def test_a_tls_check_behind_a_tcp_listener_that_terminates_tls(tmp_path):
+    east = EAST.replace(
+        '"0.0.0.0:80"', '"0.0.0.0:80", {address: "0.0.0.0:81", tcp: mqtt, tls: TLS}'
+    )
+    east += "    mqtt: {servers: [{host: 10.0.0.1, port: 1883}], health: {type: tls}}\n"
+    found = refusals(tmp_path, {"east.yaml": east})
+    assert any("the check requires a TLS handshake" in text for text in found), found
+
+
+def test_a_check_of_a_service_that_requires_a_certificate_on_all_routes(tmp_path):
+    service = """regions: [east]
+    check: {type: http, path: /health}
+    http: {client_certificate: required, routes: [{match: {path: /health}, pool: web}]}"""
+    main = FILES["gslb.yaml"].replace("regions: [east]", service)
+    found = refusals(tmp_path, {"gslb.yaml": main})
+    assert any(text.endswith("and require it in the other routes instead") for text in found)
