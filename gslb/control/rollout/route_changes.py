@@ -49,9 +49,18 @@ def lost_routes(old: Config, new: Config) -> Iterator[ConfigFinding]:
         before = _router(old_routes)
         after = _router(new_routes)
         for host in sorted(_hosts(old, region) & _hosts(new, region)):
-            if before.find(host, "/") and not after.find(host, "/"):
+            if _has_root(old, before, host) and not _has_root(new, after, host):
                 text = f"{host}: / loses its route in {region}, and gets 404 there"
                 yield ConfigFinding.of("no-route", host, region, text=text)
+
+
+def _has_root(config: Config, router: Router[Route], host: str) -> bool:
+    route = router.find(host, "/")
+    if route is None or not (route.refuses_all and route.takes_any and route.hosts):
+        return route is not None
+    # The routes of a service end with a 404 for all that they leave over.
+    service = config.services.get(route.hosts[0])
+    return not (service and service.http and service.http.no_route(route.hosts[0]))
 
 
 def _hosts(config: Config, region: str) -> set[str]:
@@ -165,7 +174,7 @@ def _access_rules(
         return
     for_all = AccessPolicy(access_rule(balancer.allow, balancer.deny))
     yield from (f"`balancer.{key}`" for key in for_all.restrictions)
-    if any(listener.requires_client_certificate for listener in balancer.listen):
+    if any(one.is_https and one.requires_client_certificate for one in balancer.listen):
         yield "a listener that requires client certificates"
     for route in routes_of_service(indexes[region], service):
         rules = [f"`{key}`" for key in route.access.restrictions]

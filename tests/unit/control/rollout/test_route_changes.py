@@ -87,3 +87,17 @@ def test_the_rules_of_a_region_do_not_count_for_a_service_with_its_own_routes(tm
         return loaded(tmp_path, {"gslb.yaml": main, **east}, KEY="x" * 40)
 
     assert not names(weaker_access(load("[east]"), load("[east, west]")))
+
+
+@pytest.mark.parametrize(
+    ("route", "is_lost"),
+    [("{match: {path: /api/*}, pool: web}", True), ("{match: {}, pool: web}", False)],
+)
+def test_the_first_routes_of_a_service_must_serve_its_root(tmp_path, route, is_lost):
+    old = loaded(tmp_path, east_with("routes: [{match: {}, pool: web}]"))
+    main = changed(
+        "gslb.yaml", "regions: [east]", f"regions: [east]\n    http: {{routes: [{route}]}}"
+    )
+    new = loaded(tmp_path, {"gslb.yaml": main, **east_with("routes: [{match: {}, pool: web}]")})
+    assert names(lost_routes(old, new)) == ["no-route/api.example.com/east"] * is_lost
+    assert not names(lost_routes(new, old))
