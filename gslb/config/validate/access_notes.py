@@ -77,6 +77,10 @@ class RouteTable:
     ) -> None:
         routes = compile_routes(balancer.routes, region, services)
         self._routes = routes or tuple(Route(pool) for pool in balancer.pools)
+        # The routes of services come first, and each path is a route of its own.
+        of_services = (one for one in balancer.routes if isinstance(one, ServiceRoute))
+        count = sum(len(one.match.path_patterns) for one in of_services)
+        self._of_services = set(map(id, routes[:count]))
         self.access = access_rule(balancer.allow, balancer.deny)
         self.hosts = sorted({"", *(host for route in routes for host in route.hosts)})
         unconditional = [replace(route, methods=(), conditions=()) for route in self._routes]
@@ -91,6 +95,10 @@ class RouteTable:
     def of_host(self, host: str) -> list[Route]:
         """Return the routes for a host, in order."""
         return [self._routes[index] for index in sorted(self._router.of_host(host))]
+
+    def is_of_service(self, route: Route) -> bool:
+        """Return whether one of its routes is written in a service, and not in the region's file."""
+        return id(route) in self._of_services
 
     def rules(self, host: str) -> list[Route]:
         """Return the rules for a host. A last route that refuses all the rest protects nothing."""
@@ -228,7 +236,7 @@ def _note_earlier_routes(table: RouteTable, host: str) -> Iterator[str]:
     """Note open routes that take the requests of a later rule, if a client wants them to."""
     # A route such as `/**.php` also matches below `/admin/`.
     endings = sorted({_example(one) for one in table.of_host(host) if _glob(one).startswith("/*")})
-    bypassed: dict[str, set[str]] = {}
+    bypassed: dict[tuple[str, str], set[str]] = {}  # by the earlier route and the remedy
     limited = [one for one in table.of_host(host) if one.limits and not one.takes_any]
     for rule in (*table.rules(host), *limited):
         if any(condition.source != "listener" for condition in rule.conditions):
@@ -240,12 +248,17 @@ def _note_earlier_routes(table: RouteTable, host: str) -> Iterator[str]:
             # A route with conditions often leads to a copy of the application, such as a canary.
             is_same_application = route.conditional or _may_share_servers(route, rule)
             if is_same_application and not _is_exception(route, rule):
-                bypassed.setdefault(describe_route(route), set()).add(rule.path_label)
-    for earlier, restricted in bypassed.items():
+                remedy = (
+                    "Put the restricted route before it. If this is an exception, write the paths "
+                    "that it opens in its `path`"
+                )
+                if table.is_of_service(route) and not table.is_of_service(rule):
+                    remedy = "Move the restricted route to that service's `http.routes`"
+                bypassed.setdefault((describe_route(route), remedy), set()).add(rule.path_label)
+    for (earlier, remedy), restricted in bypassed.items():
         yield (
             f"any client can bypass the restriction of {some_names(restricted)}, because the route "
-            f"for {earlier} comes first. Put the restricted route before it. If this is an "
-            "exception, write the paths that it opens in its `path`"
+            f"for {earlier} comes first. {remedy}"
         )
 
 

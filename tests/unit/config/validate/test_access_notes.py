@@ -242,3 +242,19 @@ def test_the_usual_exceptions_from_a_login_get_no_note(check):
     assert not check(
         {"routes": [*exceptions, office, public(path="/a/*") | LOGIN, public() | LOGIN]}
     )
+
+
+def with_http(**http):
+    return SIGNED.replace("    when_all_down: all\n", f"    http: {json.dumps(http)}\n")
+
+
+def test_a_rule_of_a_region_that_the_routes_of_a_service_hide(check):
+    cluster = with_http(routes=[public(path=["/a", "/b"]), public()])
+    [note] = check(routes(private(path=ADMIN)), cluster=cluster)
+    assert note.endswith("Move the restricted route to that service's `http.routes`")
+
+
+def test_the_login_of_a_service_does_not_hide_the_gap_in_a_list(check):
+    cluster = with_http(routes=[private(path="/admin/*"), public()], **LOGIN)
+    [note] = check({"routes": [public("other")]}, cluster=cluster)
+    assert "/admin/* is restricted, but /admin is open" in note
