@@ -9,7 +9,7 @@ balancer:
   workers: auto                        # worker processes: one per core
   listen: ["127.0.0.1:8103"]
   admin: "127.0.0.1:9473"
-  routes:                              # the first that matches; a service's host also matches by this region's url
+  routes:                              # for this region's url, and the services without `http`; the first that matches
     - {match: {}, pool: web}
   pools:
     web:

@@ -14,7 +14,7 @@ balancer:
   admin: "127.0.0.1:9471"
   response_headers: {set: {X-Content-Type-Options: nosniff}}
   limits: {logins: {rate: 10/m, burst: 5, key: client_ip}}   # further requests get 429
-  routes:                              # the first that matches; a service's host also matches by this region's url
+  routes:                              # for this region's url, and the services without `http`; the first that matches
     - {match: {path: /login}, pool: web, limits: [logins]}
     - {match: {}, pool: web}
   pools:

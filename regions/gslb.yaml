@@ -65,3 +65,11 @@ services:
   static.example.com:
     regions: [eu-west, us-east]
     steering: [{weighted: {weights: {eu-west: 3, us-east: 1}}}]
+    # Its routes are written once, for all its regions: docs/howto/site-routes.md.
+    frontdoor: {mode: proxy}     # to redirect, it would need `urls`: the regions' own are shared with www and api
+    http:
+      cors: {origins: [https://www.example.com]}
+      routes:                    # the first that matches; the pools are in the regions' files
+        - {match: {path: [/login, /login/*]}, respond: {status: 404}}   # only www and api have logins
+        - {match: {path: /assets/*}, pool: web, response_headers: {set: {Cache-Control: max-age=86400}, when: success}}
+        - {match: {}, pool: web}

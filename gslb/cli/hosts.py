@@ -28,6 +28,7 @@ from gslb.common.text import some_names
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load_settings
 from gslb.config.schema.config import Config
+from gslb.config.schema.service_routes import ServiceRoute
 from gslb.errors import ConfigError, GslbError, UnknownName
 from gslb.model.findings import accept_option, unaccepted
 from gslb.tools.init import redis_files
@@ -156,9 +157,15 @@ def add(**host_values: Any) -> None:
     for name in sorted(config.regions.keys() - folder.config.regions.keys()):
         services = [key for key, service in config.services.items() if name in service.regions]
         echo(f"{CONFIG}/{name}.yaml is new, and serves {', '.join(services) or 'nothing yet'}.")
+        if waiting := change.waiting_services.get(name):
+            echo(
+                f"note: {name} lacks the routes, pools, limits or listeners for "
+                f"{some_names(waiting)}. Copy them from another region, and then add {name} to the "
+                "`regions` of these services"
+            )
         if layout.regions[name].has_shared_address:
             echo(f"note: {shared_address_note(layout.regions[name])}")
-    if options.regions and any(balancer.routes for balancer in folder.config.balancers.values()):
+    if options.regions and _has_routes_in_regions(folder):
         echo("note: other regions have `routes`. Copy them and their pools before you apply")
     for note in redis_notes([*folder.hosts.values(), *added]):
         echo(f"note: {note}")
@@ -176,6 +183,11 @@ def add(**host_values: Any) -> None:
         if host.region in folder.config.regions:
             steps.append(_traffic_step(layout.regions[host.region], host))
     _print_steps([*steps, *delegation_steps("add", config, folder.config)])
+
+
+def _has_routes_in_regions(folder: ClusterFolder) -> bool:
+    routes = (route for one in folder.config.balancers.values() for route in one.routes)
+    return not all(isinstance(route, ServiceRoute) for route in routes)
 
 
 def _traffic_step(region: NewRegion, host: Host) -> str:

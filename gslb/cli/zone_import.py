@@ -28,6 +28,7 @@ from gslb.tools.migration.master_file import read_master_file
 from gslb.tools.migration.matching import RegionMatcher
 from gslb.tools.migration.notes import ImportNotes
 from gslb.tools.migration.regions import Regions
+from gslb.tools.migration.routes import with_routes
 
 ZONE_BYTES_MAX = 64 << 20
 PLACEHOLDERS = ("192.0.2.1", "192.0.2.2")  # reserved for documentation (RFC 5737)
@@ -136,6 +137,7 @@ def import_(
         imported = read_master_file(file, text, zone, notes, dotless)
     if imported.name in folder.zones:
         imported = merge(imported, folder.zones[imported.name], notes)
+    imported = with_routes(imported, folder.open_pools, folder.services, notes)
     matcher.note_ordinary_records(imported.records, notes)
     if notes.errors:
         for error in notes.errors:

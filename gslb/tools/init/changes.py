@@ -21,6 +21,7 @@ from gslb.config.files.credentials import added_credentials, trust_findings
 from gslb.config.files.texts import MAIN_FILE, ConfigTexts
 from gslb.config.files.zone_names import absolute, nameservers
 from gslb.config.schema.config import Config
+from gslb.config.schema.service_routes import HttpSection
 from gslb.control.plans.comparison.comparison import compare_plans
 from gslb.errors import ConfigError, GslbError
 from gslb.health.checks.http import HttpCheck
@@ -100,8 +101,24 @@ def delegation_steps(verb: str, larger: Config, smaller: Config) -> Iterator[str
             yield f"{where}, {verb} these records:\n{records}"
 
 
+def _fits_new_region(http: HttpSection) -> bool:
+    """Return whether the routes of a service need nothing that the file of a new region lacks."""
+    return not any(
+        route.limits
+        or route.match.listener
+        or route.requires_certificate
+        or any(pool != yaml_files.POOL for _, pool in route.pools_named())
+        for route in http.routes_for("")
+    )
+
+
 class ClusterChange:
-    """Collects changes of a cluster's folder until `commit`. Raises `GslbError` and `OSError`."""
+    """Collects changes of a cluster's folder until `commit`. Raises `GslbError` and `OSError`.
+
+    Attributes:
+        removed: The paths in the folder that are to be deleted.
+        waiting_services: For each new region, the services whose routes it can't serve yet.
+    """
 
     def __init__(self, folder: ClusterFolder) -> None:
         self._folder = folder
@@ -114,6 +131,7 @@ class ClusterChange:
         self._added: dict[str, str] = {}  # by path in the folder
         self._edited: dict[str, str] = {}  # likewise
         self.removed: list[str] = []
+        self.waiting_services: dict[str, list[str]] = {}
 
     # Adding
 
@@ -125,7 +143,7 @@ class ClusterChange:
                 self._add_edge(name, addresses)
         for name, region in layout.regions.items():
             if name not in config.regions:
-                self._add_region(name, yaml_files.region_file(layout, region))
+                self._add_region(layout, region)
 
         added = []
         known = {host.region_addresses for host in self._folder.hosts.values()}
@@ -166,14 +184,36 @@ class ClusterChange:
                 entry = f"{nameserver_of(name)}.{self._folder.domain}.: []"
             self._append_once(["zones", zone, "nameservers"], entry.partition(":")[0], entry)
 
-    def _add_region(self, name: str, text: str) -> None:
-        self._texts[f"{name}.yaml"] = text.encode()
-        self._added[f"{CONFIG}/{name}.yaml"] = text
-        for service in self._main.names("services"):
-            path = ["services", service, "regions"]
+    def _add_region(self, layout: ClusterLayout, region: NewRegion) -> None:
+        config = self._folder.config
+        name = region.site.name
+        sections = [service.http for service in config.services.values() if service.http]
+        has_logins = any(route.access.auth for http in sections for route in http.routes_for(""))
+        joined, waiting = [], []
+        for written in self._main.names("services"):
+            service = config.services[written.lower().removesuffix(".")]
             # A service that leaves out a region does so on purpose.
-            if self._folder.config.regions.keys() <= set(self._main.names(*path)):
-                self._append_once(path, name, flow(name))
+            if not config.regions.keys() <= set(service.regions):
+                continue
+            # Without `http`, it would get a route for all hosts, which leads around the logins.
+            fits = _fits_new_region(service.http) if service.http else not has_logins
+            if region.servers and not fits:
+                waiting.append(written)
+            else:
+                joined.append(service)
+                self._append_once(["services", written, "regions"], name, flow(name))
+
+        text = YamlText(f"{CONFIG}/{name}.yaml", yaml_files.region_file(layout, region))
+        if waiting:
+            self.waiting_services[name] = waiting
+        if waiting and not joined:
+            # Its pool would otherwise get all requests, without the logins of those services.
+            text.append(["balancer"], "routes: [{match: {}, respond: {status: 404}}]")
+        elif region.servers and len({service.http is None for service in joined}) > 1:
+            # A pool that a service names has no implicit route for the others.
+            text.append(["balancer"], f"routes: [{{match: {{}}, pool: {yaml_files.POOL}}}]")
+        self._texts[f"{name}.yaml"] = text.text.encode()
+        self._added[f"{CONFIG}/{name}.yaml"] = text.text
 
     def _append_once(self, path: list[str], name: str, entry: str) -> None:
         if name not in self._main.names(*path):  # with an alias, several paths lead to one list

@@ -20,6 +20,7 @@ SPILLOVER_MEANINGS = {
 }
 ADMIN_PORT = 9470
 ALERTS_FILE = "alerts.key"
+POOL = "web"  # the only one of a new region
 
 
 def yaml_files(
@@ -49,7 +50,6 @@ def _cluster_file(
     addresses = [address for edge in layout.edges.values() for address in edge]
     dns = _dns_listen(addresses)
     admin = _admin_listen(addresses[0])
-    regions = flow(list(layout.regions))
     return [
         "# yaml-language-server: $schema=../schema/cluster.json",
         "# Settings for all nodes. Each other file here is a region. After a change: gslb apply config",
@@ -87,11 +87,27 @@ def _cluster_file(
         "services:\t# each client gets the nearest region that is up",
         "  # `spillover` says when clients leave a region that passes its checks, but fails them:",
         *(f"  #   {value + ':':7} {meaning}" for value, meaning in SPILLOVER_MEANINGS.items()),
-        *(
-            f"  {flow(name)}: {{regions: {regions}, spillover: {layout.spillover}}}"
-            for name in layout.services
-        ),
+        *_service_entries(layout),
     ]
+
+
+def _service_entries(layout: ClusterLayout) -> list[str]:
+    """Return the domain's service, and that of its www, which shares the routes."""
+    common = [f"    regions: {flow(list(layout.regions))}", f"    spillover: {layout.spillover}"]
+    has_routes = any(region.servers for region in layout.regions.values())
+    domain, *others = layout.services
+    lines = [f"  {flow(domain)}:", *common]
+    if has_routes:
+        lines += [
+            f"    http:{' &site' if others else ''}\t# for all regions, whose files have the pools",
+            "      routes:\t# the first match applies",
+            f"        - {{match: {{}}, pool: {POOL}}}",
+        ]
+    for name in others:
+        lines += [f"  {flow(name)}:", *common]
+        if has_routes:
+            lines.append("    http: *site\t# the same as above")
+    return lines
 
 
 def edge_entry(name: str, addresses: Sequence[str], admin: str, dns: Sequence[str]) -> str:
@@ -180,8 +196,8 @@ def _region_lines(layout: ClusterLayout, region: NewRegion) -> list[str]:
             f"  {key}: {flow(networks)}\t# as in the other regions"
             for key, networks in layout.access.items()
         ),
-        "  pools:\t# without `routes`, the only pool gets all requests",
-        "    web:",
+        "  pools:\t# for the routes of the services in gslb.yaml",
+        f"    {POOL}:",
         f"      health: {{{check}, host: {flow(layout.domain)}}}",
         # With the default `max_open`, a client that provokes errors could take out half of the pool.
         "      breaker: {error_rate: 20%, max_open: 25%}\t# takes out a failing server, if there are 4 or more",

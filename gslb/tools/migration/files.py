@@ -38,6 +38,8 @@ class ExistingFolder:
         regions: The region names that are taken, each with its region if it can be reused.
         targets: What DNS answers for each region.
         urls: The URLs of the regions.
+        services: The names of the services.
+        open_pools: See `regions_without_routes`.
     """
 
     main: str = ""
@@ -47,6 +49,8 @@ class ExistingFolder:
     targets: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     urls: frozenset[str] = frozenset()
     has_secondaries: bool = False  # whether the first zone has any
+    services: frozenset[str] = frozenset()
+    open_pools: Mapping[str, str | None] = field(default_factory=dict)
 
 
 def config_files(
@@ -100,10 +104,9 @@ def config_files(
         ]
         main = _with_entries(folder.main or _new_main(zone.name), "zones", zone_lines)
 
-    configured = folder.zones[zone.name].services if zone.name in folder.zones else {}
     service_lines: list[str] = []
     for name, service in zone.services.items():
-        if name in configured:
+        if name in folder.services and zone.name in folder.zones:
             main = _with_missing_keys(main, "services", name, _service_keys(service))
         else:
             service_lines += _service_lines(name, service)
@@ -190,6 +193,7 @@ def _service_keys(service: ImportedService) -> dict[str, object]:
         "failback": "immediate" if has_failover else None,
         "by_location": service.by_location,
         "ttl": {"min": f"{min(service.ttl_s, TTL_MIN_S)}s", "max": format_duration(service.ttl_s)},
+        "http": service.http,
     }
     return {key: value for key, value in keys.items() if value}
 

@@ -17,6 +17,7 @@ from gslb.tools.init.host_folders import load_without_secrets
 from gslb.tools.migration.configured_zone import ConfiguredZone
 from gslb.tools.migration.files import ExistingFolder
 from gslb.tools.migration.regions import ImportedRegion
+from gslb.tools.migration.routes import regions_without_routes
 
 
 class _WithNewFiles(ConfigTexts):
@@ -79,6 +80,8 @@ def read_folder(directory: Path) -> ExistingFolder:
         },
         frozenset(region.url for region in config.regions.values()),
         has_secondaries=bool(first_zone and config.zones[first_zone].secondaries),
+        services=frozenset(config.services),
+        open_pools=regions_without_routes(config),
     )
 
 

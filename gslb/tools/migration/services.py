@@ -43,6 +43,7 @@ class ImportedService:
     addresses: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     check: CheckKeys | None = None
     families: str = ""
+    http: Mapping[str, object] = field(default_factory=dict)
 
 
 def imported_services(

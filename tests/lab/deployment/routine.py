@@ -24,7 +24,7 @@ from tests.lab.deployment.monitor import Monitor
 from tests.lab.deployment.scenario import CURL, FAILURES, afterwards
 from tests.lab.deployment.tutorial import RECORD, step_with, steps
 from tests.support.clusters.sandbox import ROOT, until
-from tests.support.config.config_file import ConfigFile
+from tests.support.config.config_file import ConfigFile, parse
 from tests.support.geo.small_geo import small_geo
 from tests.support.hosts.systemd_hosts import HOME
 
@@ -358,12 +358,10 @@ class Routine:
 
             apply = step_with("gslb apply").command
             stack.callback(self._run, apply)
-            good = "\nbalancer:\n"
-            bad = f"{good}  routes: {BROKEN_ROUTES[status]}\n"
-            for name in self._regions.keys() & self._hosts:
-                config = ConfigFile(deployment.cluster / f"config/{name}.yaml")
-                config.replace_text(good, bad)
-                stack.callback(config.replace_text, bad, good)
+            config = ConfigFile(deployment.cluster / "config/gslb.yaml")
+            stack.callback(config.path.write_text, config.path.read_text())
+            for name in config.get("services"):
+                config.set(f"services/{name}/http", parse(f"routes: {BROKEN_ROUTES[status]}"))
             started_s = time.monotonic()
             self._run(apply, exit_codes=[1])  # with 2, it was never sent
             apply_s = time.monotonic() - started_s

@@ -240,7 +240,8 @@ class Scenario:
             pass
 
         regions = [region.name for region in self._sites]
-        self._config("gslb").add(f"services/{service}", {"regions": regions})
+        http = {"routes": [{"match": {}, "pool": "web"}]}
+        self._config("gslb").add(f"services/{service}", {"regions": regions, "http": http})
         apply_s = self._apply(f"--accept untried/{site.name}")
         applied_s = time.monotonic()
         for region in running:
@@ -405,10 +406,10 @@ class Scenario:
     def check_distant_redis(self) -> str:
         *others, site = self._sites
         distance_ms = min(self._deployment.round_trip_ms(site, other) for other in others)
+        self._config("gslb").update(f"services/{DOMAIN}/http", limits=["users"])
         self._configure_sessions(
             "header:X-User",
             limits={"users": {"rate": "100/s", "key": "header:X-User", "scope": "shared"}},
-            routes=[{"match": {}, "pool": "web", "limits": ["users"]}],
         )
         nearby_ms = self._time_new_sessions(site, "nearby")
         problems = [

@@ -61,7 +61,10 @@ class SmallHosts(Routine):
         """The new service has other policies, so the edges build their GeoIP tables again."""
         regions = [site.name for site in self._deployment.sites]
         config = ConfigFile(self._deployment.cluster / "config/gslb.yaml")
-        config.add(f"services/api.{DOMAIN}", {"regions": regions, "steering": POLICIES})
+        http = config.get(f"services/{DOMAIN}/http")
+        config.add(
+            f"services/api.{DOMAIN}", {"regions": regions, "steering": POLICIES, "http": http}
+        )
         self._run(step_with("gslb apply").command)
 
     def _upgrade_hosts(self, hosts: Iterable[str]) -> None:

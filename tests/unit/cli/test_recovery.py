@@ -210,7 +210,8 @@ def test_a_second_host_loses_the_new_secrets_that_it_has_got(nodes):
 
 
 def test_the_keys_are_revoked_even_if_the_removal_needs_a_decision(nodes):
-    MAIN.write_text(MAIN.read_text() + "  own.app.example.com: {regions: [oslo]}\n")
+    service = "  own.app.example.com: {regions: [oslo], http: {routes: [{pool: web}]}}\n"
+    MAIN.write_text(MAIN.read_text() + service)
     assert "The attacker still gets clients" in gslb(RECOVER, exit_code=1)
     [config] = nodes.applied
     assert config.node_keys["oslo"] == ()

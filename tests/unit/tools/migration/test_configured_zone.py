@@ -192,6 +192,26 @@ def test_two_sites_that_are_each_the_standby_of_the_other(folder):
     assert [folder.answer(SHOP, city) for city in ("Berlin", "New York")] == [FRANKFURT, ASHBURN]
 
 
+def test_a_new_name_gets_the_only_pool(folder):
+    assert f"{SHOP}: its requests go to the only pool, web" in folder.imports(latency(SHOP))
+    assert folder.main.get(f"services/{SHOP}/http/routes") == [{"match": {}, "pool": "web"}]
+
+
+@pytest.mark.parametrize("part", ["http", "http/routes/0"])
+def test_a_new_name_does_not_lead_around_an_access_rule(folder, part):
+    for name in (ZONE, WWW):
+        folder.main.update(f"services/{name}/{part}", allow=["203.0.113.0/24"])
+    assert f"{SHOP}: it responds with 503 until" in folder.imports(latency(SHOP))
+    assert folder.main.get(f"services/{SHOP}/http/routes/0/respond") == {"status": 503}
+
+
+def test_routes_in_the_files_of_regions_serve_a_new_name(folder):
+    for name in (ZONE, WWW):
+        folder.main.remove(f"services/{name}/http")
+    folder.imports(latency(SHOP))
+    assert "http" not in folder.main.get(f"services/{SHOP}")
+
+
 def test_other_balancers_keep_the_check_of_a_name(folder):
     for name in ("frankfurt", "ashburn"):
         file = ConfigFile(folder.config / f"{name}.yaml")
