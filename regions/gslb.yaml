@@ -70,6 +70,5 @@ services:
     http:
       cors: {origins: [https://www.example.com]}
       routes:                    # the first that matches; the pools are in the regions' files
-        - {match: {path: [/login, /login/*]}, respond: {status: 404}}   # only www and api have logins
         - {match: {path: /assets/*}, pool: web, response_headers: {set: {Cache-Control: max-age=86400}, when: success}}
-        - {match: {}, pool: web}
+        - {match: {path: /}, pool: web}   # other paths get 404
