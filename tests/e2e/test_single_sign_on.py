@@ -18,7 +18,7 @@ from tests.support.services.oidc_provider import EMAIL, oidc_provider
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("oauth2-proxy")]
 
 PAGE = (ROOT / "docs/howto/single-sign-on.md").read_text()
-COMMAND, POOL, SERVICE = re.findall(r"```\w+\n(.*?)```", PAGE, re.DOTALL)
+COMMAND, POOL, SERVICE = re.findall(r"```\w[^\n]*\n(.*?)```", PAGE, re.DOTALL)
 SITE = "http://www.example.com"
 REGIONS = "eu-west", "us-east"
 SECRETS = {"OAUTH2_PROXY_CLIENT_SECRET": "secret", "OAUTH2_PROXY_COOKIE_SECRET": "s" * 32}

@@ -19,11 +19,11 @@ from typing import TypeVar
 
 from gslb.balancer.proxy.auth import passwords, sign_on
 from gslb.balancer.proxy.auth.identity import filter_trailers, set_identity
-from gslb.balancer.proxy.auth.subrequest import NoResponse, Response, Subrequest
+from gslb.balancer.proxy.auth.subrequest import NoResponse, Subrequest, SubrequestResponse
 from gslb.balancer.proxy.exchange import (
-    Admission,
     Challenge,
     HttpExchange,
+    LoginAdmission,
     LoginResult,
     Refusal,
     Step,
@@ -141,7 +141,7 @@ class Logins:
             if isinstance(result, WaitForLogin):
                 exchange.rates_counted()
                 return result
-            if not isinstance(result, Admission):
+            if not isinstance(result, LoginAdmission):
                 exchange.login_refused(auth)
                 return result
             exchange.login_ended(auth, result)
@@ -172,7 +172,7 @@ class Logins:
         return WaitForLogin(wait.begin)
 
     def _judge_response(
-        self, auth: ForwardAuth, exchange: HttpExchange, response: Response | NoResponse
+        self, auth: ForwardAuth, exchange: HttpExchange, response: SubrequestResponse | NoResponse
     ) -> LoginResult:
         if isinstance(response, NoResponse):
             return Unserved("sign_on_unavailable" if response.is_unsent else "sign_on_failed")
@@ -253,7 +253,7 @@ def _identity_fields(exchange: HttpExchange, logins: Sequence[Auth]) -> tuple[st
 
 def _judge_password(auth: BasicAuth, verdict: passwords.Verdict) -> LoginResult:
     if verdict is passwords.Verdict.ADMITTED:
-        return Admission()
+        return LoginAdmission()
     if verdict is passwords.Verdict.UNAVAILABLE:
         return Unserved("passwords_unavailable")
     # Whoever guesses can cause this. As a 503, it would count against the region at other nodes.

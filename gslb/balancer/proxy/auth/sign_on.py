@@ -8,7 +8,7 @@ from http import HTTPStatus
 from urllib.parse import quote
 
 from gslb.balancer.proxy.auth.identity import SETS_MAX, removal_of
-from gslb.balancer.proxy.exchange import Admission, Challenge, HttpExchange, OwnResponse
+from gslb.balancer.proxy.exchange import Challenge, HttpExchange, LoginAdmission, OwnResponse
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.http.client_address import address_text
@@ -60,10 +60,10 @@ def verdict(
     head: ResponseHead,
     body: bytes,
     edits: HeaderEdits | None,
-) -> Admission | Challenge | OwnResponse:
+) -> LoginAdmission | Challenge | OwnResponse:
     """Judge the response to `question`. The result lacks its cookies, which every response gets."""
     if head.status < HTTPStatus.MULTIPLE_CHOICES:
-        return Admission(_lines(head, auth.headers))
+        return LoginAdmission(_lines(head, auth.headers))
 
     writer = exchange.connection.writer
     if head.status == HTTPStatus.UNAUTHORIZED and auth.sign_in and _is_for_page(exchange):

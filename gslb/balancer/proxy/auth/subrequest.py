@@ -32,7 +32,7 @@ BODY_BYTES_MAX = 262_144  # enough for a login page with its styles
 log = logging.getLogger("gslb.worker")
 
 
-class Response(NamedTuple):
+class SubrequestResponse(NamedTuple):
     """A complete response, whose body has no chunks."""
 
     head: ResponseHead
@@ -63,7 +63,7 @@ class Subrequest:
         self,
         exchange: HttpExchange,
         connector: Connector,
-        on_end: Callable[[Response | NoResponse], None],
+        on_end: Callable[[SubrequestResponse | NoResponse], None],
     ) -> None:
         connection = exchange.connection
         self.peer = connection.peer
@@ -120,7 +120,7 @@ class Subrequest:
         self._request.tries_ended()
         del self._request, self._on_end, self._exchange
 
-    def _end(self, result: Response | NoResponse) -> None:
+    def _end(self, result: SubrequestResponse | NoResponse) -> None:
         # The caller is still at work on the request, which `cancel` must not take from it.
         if not self._has_ended:
             self._has_ended = True
@@ -155,7 +155,7 @@ class Subrequest:
         if self._writer.is_too_large:
             self._refuse_body()
         else:
-            self._end(Response(self._head, bytes(self._writer.collected)))
+            self._end(SubrequestResponse(self._head, bytes(self._writer.collected)))
 
     def fail(self, reason: str) -> None:
         request = self._request
