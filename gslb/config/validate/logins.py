@@ -1,5 +1,6 @@
 """Checks that the requests which can't log in need no login: a service's check, and `sign_in`.
 
+Also checks that no route or limit relies on the user's identity, which is known only after them.
 Only ``gslb check`` and ``gslb plan`` report this.
 """
 
@@ -9,12 +10,15 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 
+from gslb.balancer.routing.rewrite import canonical
 from gslb.common.text import some_names
+from gslb.config.compile.identity_fields import identity_fields
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.source import RouteList, Source
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
-from gslb.config.schema.region import RegionFile
+from gslb.config.schema.region import BalancerSection, RegionFile
+from gslb.config.schema.routes import RouteSection
 from gslb.config.validate.access_notes import RouteTable
 from gslb.config.validate.reachability import passes_routes
 from gslb.config.validate.zones import path_of
@@ -47,6 +51,43 @@ def check_logins(
         for routes in source.route_lists:
             if not routes.service:
                 _check_sign_in(routes, [source.region], plan, tables)
+    _check_identity_fields(regions)
+
+
+def _check_identity_fields(regions: Sequence[Source[RegionFile]]) -> None:
+    """Report routes and limits that read a field of single sign-on, and so get the client's value."""
+    found = {}  # the regions of a service share its routes
+    for source in regions:
+        if (balancer := source.balancer) is None:
+            continue
+        fields = identity_fields(balancer.routes, [one.match.hosts for one in balancer.routes])
+        by_route = dict(zip(map(id, balancer.routes), fields, strict=True))
+        for routes in source.route_lists:
+            for index, route in enumerate(routes.routes):
+                # A client's own Authorization is its credential, and so is worth reading.
+                names = {canonical(name.encode()) for name in by_route[id(route)]}
+                names.discard(b"authorization")
+                for reader, name in _fields_read(route, balancer) if names else ():
+                    if canonical(name.encode()) in names:
+                        message = f"{reader} reads {name} before the login, as the client wrote it"
+                        found[routes.document.file, routes.path_of(index), message] = (
+                            routes.document
+                        )
+    for (_, path, message), document in found.items():
+        document.add_at(path, message, "use something else: only servers get the verified field")
+
+
+def _fields_read(route: RouteSection, balancer: BalancerSection) -> Iterator[tuple[str, str]]:
+    """Yield what reads a header field of a route's requests before the login, and the field's name."""
+    yield from (("`match`", one.name) for one in route.match.conditions if one.source == "header")
+    named = {
+        *route.limits,
+        *(one for pool in route.pool_names for one in balancer.pools[pool].limits),
+    }
+    for name, limit in balancer.limits.items():
+        kind, _, field = limit.key.partition(":")
+        if kind == "header" and (name in named or limit.apply == "all"):
+            yield f"the limit {name}", field
 
 
 def _check_service(

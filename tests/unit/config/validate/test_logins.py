@@ -28,6 +28,7 @@ def problems(request, tmp_path):
         pool = {"servers": [{"host": "10.0.0.1", "port": 80}]}
         listener = {"address": "0.0.0.0:80", "http2": True}
         balancer = {"listen": [listener], "pools": {"web": pool, "sso": pool}}
+        balancer["limits"] = {"users": {"rate": "10/s", "key": "header:X-User"}}
         rest = {"match": {}, "pool": "web"}
         if request.param == "region":
             balancer["routes"] = [*first, rest | login]
@@ -98,3 +99,20 @@ def test_a_certificate_that_no_listener_asks_for_is_reported_at_its_route(proble
     [problem] = problems({}, first)
     assert "no listener of this route asks for a certificate" in problem.message
     assert ("in east, " in problem.message) is problem.file.endswith("gslb.yaml")
+
+
+@pytest.mark.parametrize(
+    ("reader", "settings"),
+    [
+        ("`match`", {"match": {"headers": {"X_User": "root"}}}),
+        ("the limit users", {"match": {"path": "/a"}, "limits": ["users"]}),
+    ],
+)
+def test_the_identity_is_not_known_before_the_login(problems, reader, settings):
+    def found(header):
+        login = {"auth": {"forward": {"pool": "sso", "path": "/auth", "headers": [header]}}}
+        return problems(login, {"pool": "web"} | login | settings)
+
+    [problem] = found("X-User")
+    assert f"{reader} reads " in problem.message
+    assert not found("X-Email")
