@@ -43,6 +43,7 @@ def check_service_routes(main: Source[ClusterFile], regions: Sequence[Source[Reg
         if len(source.route_lists) > 1:
             _check_hosts(main.document, cluster, source, redirecting - {source.region})
             _check_logins(source)
+    _check_unused_regions(cluster, main.route_lists, regions)
 
 
 def service_route_notes(config: Config) -> Iterator[str]:
@@ -181,9 +182,8 @@ def _check_logins(source: Source[RegionFile]) -> None:
     assert source.balancer is not None
     guards: dict[str, dict[str, None]] = {}  # by pool, the services that have it behind a login
     for written in source.route_lists[:-1]:
-        for route in written.routes:
-            for _, pool in route.destination_pools() if route.access.auth else ():
-                guards.setdefault(pool, {})[written.service] = None
+        for pool in _behind_login(written):
+            guards.setdefault(pool, {})[written.service] = None
 
     def guard_of(pool: str, beside: str = "") -> str:
         return next((service for service in guards.get(pool, ()) if service != beside), "")
@@ -203,3 +203,28 @@ def _check_logins(source: Source[RegionFile]) -> None:
         if guard := guard_of(listener.pool or ""):
             path = "balancer", "listen", index, "tcp"
             report(source.document, path, listener.pool or "", guard, "give it a pool of its own")
+
+
+def _check_unused_regions(
+    cluster: ClusterFile, of_services: Sequence[RouteList], regions: Sequence[Source[RegionFile]]
+) -> None:
+    """Report the implicit route of a region that has left a service with a login, or will join it."""
+    guards = {pool: written.service for written in of_services for pool in _behind_login(written)}
+    used = {region for one in cluster.services.values() if one.uses_http for region in one.regions}
+    for source in regions:
+        if source.balancer is None or source.region in used:
+            continue
+        for pool in sorted((source.unrouted_pools - source.balancer.tcp_pools) & guards.keys()):
+            message = (
+                f"no service has this region, so any client would reach this pool without the login "
+                f"of {guards[pool]}"
+            )
+            remedy = f"add the region to that service, or write a route to {pool} with an `auth`"
+            source.document.add_at(("balancer", "pools", pool), message, remedy)
+
+
+def _behind_login(written: RouteList) -> Iterator[str]:
+    """Yield the pools of the routes that need a login."""
+    for route in written.routes:
+        if route.access.auth:
+            yield from (pool for _, pool in route.destination_pools())

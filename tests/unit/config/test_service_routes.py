@@ -278,6 +278,14 @@ def test_a_route_around_a_login_must_state_its_own(tmp_path, route):
     assert errors(tmp_path, APP, service("www", f"auth: none, routes: [{{{route}}}]")) == []
 
 
+def test_a_region_that_leaves_a_service_does_not_open_its_pool(tmp_path):
+    region = REGION.partition("    app:")[0]
+    shop = service("shop", f"auth: {{basic: {{file: users}}}}, {TO_WEB}").replace("west, ", "")
+    with pytest.raises(ConfigError, match=r"west.yaml:8: .* without the login of shop.example.com"):
+        config_of(tmp_path, shop, west=region)
+    assert config_of(tmp_path, shop, service("www").replace(", east", ""), west=region)
+
+
 def test_no_tcp_listener_leads_to_a_login_or_around_it(tmp_path):
     def with_listener(pool):
         return REGION.replace("0.0.0.0:80", f"0.0.0.0:80, {{address: '0.0.0.0:90', tcp: {pool}}}")
