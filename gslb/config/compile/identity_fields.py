@@ -8,8 +8,9 @@ same hosts as a route with that sign-on, and on all routes to the same pools.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
+from gslb.balancer.routing.rewrite import canonical
 from gslb.config.files.zone_names import hosts_matching
 from gslb.config.schema.routes import RouteSection
 from gslb.config.schema.service_routes import ServiceRoute
@@ -31,9 +32,19 @@ def identity_fields(
         pools = [("pool", name) for _, name in route.destination_pools()]
         sources.append(takes + pools)
         if route.sign_on is not None:
+            names = [*route.sign_on.headers, *_copies(route, route.sign_on.headers)]
             for key in gives + pools:
-                fields[key].update(route.sign_on.headers)
+                fields[key].update(names)
     return [tuple(sorted({name for key in keys for name in fields[key]})) for keys in sources]
+
+
+def _copies(route: RouteSection, fields: Sequence[str]) -> Iterator[str]:
+    """Yield the fields in which a route passes any of these on under another name."""
+    edits = route.request_headers
+    variables = [canonical(f"{{header:{name}}}".encode()) for name in fields]
+    for name, template in (*edits.set.items(), *edits.add.items()) if edits else ():
+        if any(variable in canonical(template.encode()) for variable in variables):
+            yield name
 
 
 def _relations(route: RouteSection, hosts: tuple[str, ...]) -> tuple[list[_Key], list[_Key]]:

@@ -63,11 +63,6 @@ def check_route_list(written: RouteList, aliases: Mapping[str, str]) -> None:
     _check_reachability(written, aliases)
 
 
-def pools_named(route: RouteSection) -> Iterator[tuple[KeyPath, str]]:
-    """Yield each pool that a route sends requests to, with the path of its name."""
-    return route.pools_named()
-
-
 def _reporter(written: RouteList, region: str) -> _Report:
     """Return a function that adds an error. For the route of a service, it names the region."""
     prefix = f"in {region}, " if written.service else ""

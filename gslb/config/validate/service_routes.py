@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from gslb.common.text import some_names
 from gslb.config.compile.region_names import route_host
@@ -17,7 +18,9 @@ from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import RegionFile
+from gslb.config.schema.routes import RouteSection
 from gslb.config.schema.services import ServiceSection
+from gslb.config.validate.route_hosts import serves
 from gslb.config.validate.routes import check_route_list
 from gslb.config.validate.urls import has_front_door
 from gslb.config.validate.zones import path_of
@@ -28,7 +31,7 @@ from gslb.model import closest
 def check_service_routes(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]) -> None:
     """Report the errors in and around the routes of services."""
     cluster = main.model
-    if cluster is None or not main.route_lists:
+    if cluster is None:
         return
     for written in main.route_lists:
         service = cluster.services[written.service]
@@ -42,6 +45,7 @@ def check_service_routes(main: Source[ClusterFile], regions: Sequence[Source[Reg
     for source in regions:
         if len(source.route_lists) > 1:
             _check_hosts(main.document, cluster, source, redirecting - {source.region})
+        if source.route_lists:
             _check_logins(source)
     _check_unused_regions(cluster, main.route_lists, regions)
 
@@ -173,6 +177,23 @@ def _owner_of(host: str, owners: Mapping[str, str]) -> str:
 # Logins
 
 
+class _Guard(NamedTuple):
+    """The requests that need a login on their way to a pool. `service` is "" for a region's route."""
+
+    service: str
+    hosts: tuple[str, ...]
+
+    def covers(self, service: str, route: RouteSection) -> bool:
+        """Return whether a route gets only hosts for which the login is asked."""
+        if service != self.service:
+            return False
+        hosts = route.match.host_patterns
+        return service in self.hosts or all(serves({*self.hosts}, host) for host in hosts)
+
+    def __str__(self) -> str:
+        return "the region's route" if self.hosts == ("*",) else some_names(self.hosts)
+
+
 def _check_logins(source: Source[RegionFile]) -> None:
     """Report the ways to a pool that would bypass the login in front of it.
 
@@ -180,51 +201,53 @@ def _check_logins(source: Source[RegionFile]) -> None:
     for that path has come.
     """
     assert source.balancer is not None
-    guards: dict[str, dict[str, None]] = {}  # by pool, the services that have it behind a login
-    for written in source.route_lists[:-1]:
-        for pool in _behind_login(written):
-            guards.setdefault(pool, {})[written.service] = None
+    guards: dict[str, dict[_Guard, None]] = {}  # by pool
+    for written in source.route_lists:
+        for route in written.routes:
+            for _, pool in route.destination_pools() if route.access.auth else ():
+                guard = _Guard(written.service, route.match.host_patterns)
+                guards.setdefault(pool, {})[guard] = None
 
-    def guard_of(pool: str, beside: str = "") -> str:
-        return next((service for service in guards.get(pool, ()) if service != beside), "")
-
-    def report(document: Document, path: KeyPath, pool: str, guard: str, remedy: str) -> None:
+    def report(document: Document, path: KeyPath, pool: str, guard: _Guard, remedy: str) -> None:
         message = f"this leads to the pool {pool} of {source.region} without the login of {guard}"
         document.add_at(path, message, remedy)
 
+    remedy = "give this route an `auth`, or `auth: none` if it is meant to be open"
     for written in source.route_lists:
         for index, route in enumerate(written.routes):
             for key, pool in route.destination_pools() if route.auth is None else ():
-                if guard := guard_of(pool, written.service):
-                    remedy = "give this route an `auth`, or `auth: none` if it is meant to be open"
-                    report(written.document, (*written.path_of(index), *key), pool, guard, remedy)
+                avoided = (
+                    one for one in guards.get(pool, ()) if not one.covers(written.service, route)
+                )
+                if first := next(avoided, None):
+                    report(written.document, (*written.path_of(index), *key), pool, first, remedy)
 
     for index, listener in enumerate(source.balancer.listen):
-        if guard := guard_of(listener.pool or ""):
+        if listener.pool in guards:
             path = "balancer", "listen", index, "tcp"
-            report(source.document, path, listener.pool or "", guard, "give it a pool of its own")
+            first = next(iter(guards[listener.pool]))
+            report(source.document, path, listener.pool, first, "give it a pool of its own")
 
 
 def _check_unused_regions(
     cluster: ClusterFile, of_services: Sequence[RouteList], regions: Sequence[Source[RegionFile]]
 ) -> None:
-    """Report the implicit route of a region that has left a service with a login, or will join it."""
-    guards = {pool: written.service for written in of_services for pool in _behind_login(written)}
+    """Report the implicit route of a region that has left a restricted service, or will join it."""
+    guards = {
+        pool: written.service
+        for written in of_services
+        for route in written.routes
+        if not route.access.is_open
+        for _, pool in route.destination_pools()
+    }
     used = {region for one in cluster.services.values() if one.uses_http for region in one.regions}
     for source in regions:
         if source.balancer is None or source.region in used:
             continue
         for pool in sorted((source.unrouted_pools - source.balancer.tcp_pools) & guards.keys()):
             message = (
-                f"no service has this region, so any client would reach this pool without the login "
-                f"of {guards[pool]}"
+                f"no service has this region, so any client would reach this pool without the "
+                f"restrictions of {guards[pool]}"
             )
-            remedy = f"add the region to that service, or write a route to {pool} with an `auth`"
+            remedy = f"add the region to that service, or write its route to {pool}"
             source.document.add_at(("balancer", "pools", pool), message, remedy)
-
-
-def _behind_login(written: RouteList) -> Iterator[str]:
-    """Yield the pools of the routes that need a login."""
-    for route in written.routes:
-        if route.access.auth:
-            yield from (pool for _, pool in route.destination_pools())

@@ -245,6 +245,13 @@ def test_routes_of_a_region_that_can_get_the_same_host_remove_the_fields(
     assert last.identity_fields == (("X-User",) if is_removed else ())
 
 
+def test_a_renamed_field_of_the_sign_on_is_removed_too(tmp_path):
+    edits = "request_headers: {set: {X-Name: '{header:x-user}', X-Other: a}}"
+    routes = f"{{match: {{path: /a}}, pool: app, auth: {SIGN_ON}, {edits}}}, {{pool: app}}"
+    find = router(config_of(tmp_path, service("app", f"routes: [{routes}]")))
+    assert find("app.example.com").identity_fields == ("X-Name", "X-User")
+
+
 @pytest.mark.parametrize(("keys", "mode"), [("", "proxy"), ("frontdoor: {mode: auto}", "auto")])
 def test_single_sign_on_defaults_to_the_proxy_mode(tmp_path, keys, mode):
     app = service("app", f"routes: [{{pool: app, auth: {SIGN_ON}}}]", keys)
@@ -278,10 +285,25 @@ def test_a_route_around_a_login_must_state_its_own(tmp_path, route):
     assert errors(tmp_path, APP, service("www", f"auth: none, routes: [{{{route}}}]")) == []
 
 
+def test_any_login_for_some_hosts_guards_its_pool(tmp_path):
+    def routes(host, rest=""):
+        return f"{{match: {{path: /a, {host}}}, pool: app, auth: {SIGN_ON}}}, {{{rest}pool: app}}"
+
+    def count(*services, **more):
+        return sum("without the login" in one[2] for one in errors(tmp_path, *services, **more))
+
+    www = service("www")
+    assert count(www, routes=routes("host: a.test")) == 1
+    assert count(www, routes=routes("host: '*.test'", "match: {host: a.test}, ")) == 0
+    assert count(www, routes=routes("")) == 0
+    assert count(service("www", "routes: [{pool: app}]"), routes=routes("")) == 1
+    assert count(service("www", f"routes: [{routes('host: a.test')}]", "aliases: a.test")) == 1
+
+
 def test_a_region_that_leaves_a_service_does_not_open_its_pool(tmp_path):
     region = REGION.partition("    app:")[0]
     shop = service("shop", f"auth: {{basic: {{file: users}}}}, {TO_WEB}").replace("west, ", "")
-    with pytest.raises(ConfigError, match=r"west.yaml:8: .* without the login of shop.example.com"):
+    with pytest.raises(ConfigError, match=r"west.yaml:8: .* the restrictions of shop.example.com"):
         config_of(tmp_path, shop, west=region)
     assert config_of(tmp_path, shop, service("www").replace(", east", ""), west=region)
 
