@@ -79,7 +79,7 @@ class Observed:
     subzones: list[str]
 
 
-class NoRoute(Exception):
+class NoRouteToHost(Exception):
     """This machine has no route to the address, so nothing is known about the server."""
 
 
@@ -105,7 +105,7 @@ async def observe(expected: Delegation, parent: tuple[str, int] | None) -> Obser
                 if ours:
                     return await _query_own_server(expected, server)
                 return await _query_parent(expected, server)
-            except NoRoute:
+            except NoRouteToHost:
                 return NameServer(server.host, server.address, None)
 
     own_servers = [
@@ -292,7 +292,7 @@ async def _query_zone(
     """Query one server for several record types of a zone. The first type must be NS.
 
     Raises:
-        NoRoute: If this machine has no route to the server. Other failures are returned in
+        NoRouteToHost: If this machine has no route to the server. Other failures are returned in
             `Answers.error`.
     """
     try:
@@ -321,7 +321,7 @@ def _query_failure(error: Exception) -> str:
     """Describe one of QUERY_ERRORS.
 
     Raises:
-        NoRoute: If the error means that this machine has no route to the server.
+        NoRouteToHost: If the error means that this machine has no route to the server.
     """
     if isinstance(error, dns.exception.Timeout):
         return f"no answer within {TRIES * TRY_S:g} s"
@@ -330,7 +330,7 @@ def _query_failure(error: Exception) -> str:
     if not isinstance(error, OSError):
         return f"its answer is malformed: {error}"
     if error.errno in NO_ROUTE:
-        raise NoRoute from error
+        raise NoRouteToHost from error
     return os.strerror(error.errno).lower() if error.errno else str(error)
 
 
