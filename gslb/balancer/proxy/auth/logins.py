@@ -79,6 +79,11 @@ class Logins:
         """Apply a new Plan. For `own_edits`, see Rules."""
         self._access = access if access is not None and access.has_logins else None
         self._own_edits = own_edits
+        # A sign-on server may trust a field that a route sets, so it must not get the client's.
+        self._set_fields: dict[Auth, dict[str, str]] = {}
+        for route in balancer.routes:
+            if route.access.auth is not None and route.request_fields is not None:
+                self._set_fields.setdefault(route.access.auth, {}).update(route.request_fields.set)
         self._pools = {
             name: (pools[name], self._deadlines_of(balancer, name))
             for name in {route.access.pool for route in balancer.routes} - {""}
@@ -159,7 +164,7 @@ class Logins:
             subrequest = Subrequest(exchange, self._connector, on_end)
             wait.depend_on(subrequest)
             fails_open = pool.state.hides_servers and self._failover.is_last_resort(exchange)
-            message = sign_on.question(auth, exchange, names)
+            message = sign_on.question(auth, exchange, (*names, *self._set_fields.get(auth, ())))
             subrequest.send(pool, deadlines, message, fails_open=fails_open)
         else:
             authorization = exchange.header(b"authorization") or b""

@@ -21,17 +21,18 @@ _OF_BODY = "content-length", "content-type", "content-encoding", "expect", "trai
 # Sign-on services decide by these, and take them for ours. Even a trusted proxy may have passed on
 # those of its client.
 _OF_PROXY = "forwarded", "x-real-ip", "x-original-method", "x-original-uri", "x-original-url"
+_CREDENTIALS = "authorization", "cookie"
 _NOT_ASKED_WITH = *_OF_BODY, *_OF_PROXY, *map(bytes.decode, HOP_BY_HOP)
 _remove_forwarded = re.compile(rb"\n(?i:x-forwarded-)[^\n]*+").sub
 _WITHOUT_BODY = HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED
 
 
-def question(auth: ForwardAuth, exchange: HttpExchange, identity: tuple[str, ...]) -> bytes:
-    """Build the subrequest: a GET with the client's fields, except for those of its `identity`.
+def question(auth: ForwardAuth, exchange: HttpExchange, reserved: tuple[str, ...]) -> bytes:
+    """Build the subrequest: a GET with the client's fields, except for the `reserved` ones.
 
-    Authorization stays even then, because it may hold the token that is to be checked.
+    Authorization and Cookie stay even then, because they hold what is to be checked.
     """
-    removed = *_NOT_ASKED_WITH, *(name for name in identity if name.lower() != "authorization")
+    removed = *_NOT_ASKED_WITH, *(name for name in reserved if name.lower() not in _CREDENTIALS)
     head = removal_of(removed).apply(split_message(exchange.as_received)[0])
     client = address_text(exchange.client)
     return (

@@ -148,6 +148,18 @@ async def test_the_subrequest_has_the_clients_fields_and_our_own_account_of_the_
     assert site.server.bodies == [b"hello"]
 
 
+@pytest.mark.parametrize("path", ["/admin/a", "/ADMIN/a"])
+async def test_a_client_cannot_send_the_sign_on_server_a_field_that_the_route_sets(site, path):
+    fields = ("X-Port", "443"), ("Authorization", "Bearer own"), ("Cookie", "own=1")
+    edits = HeadEdits(set=fields, remove=("X-Api-Key",))
+    await site.run(guarded(path="/admin/*", request_fields=edits), Route("web"))
+    credentials = {"authorization": "Bearer t", "x-api-key": "k", **LOGGED_IN}
+    assert await site.status(path, {"x-port": "5000", **credentials}) == 200
+    asked = fields_of(site.sso.heads[0])
+    assert "x-port" not in asked
+    assert asked.items() >= credentials.items()
+
+
 async def test_subrequests_share_a_connection_and_a_challenge_counts_against_nobody(site):
     await site.run()
     assert [await site.status("/", fields) for fields in ({}, LOGGED_IN, {})] == [401, 200, 401]
