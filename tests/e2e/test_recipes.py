@@ -1,12 +1,10 @@
 """Runs docs/howto/recipes.md, and the API call of servers.md, with other addresses and paths."""
 
-import base64
 import contextlib
 import http.client
 import json
 import re
 import subprocess
-import tempfile
 from pathlib import Path
 
 import pytest
@@ -24,7 +22,6 @@ REGION, FRONT_DOOR = "8101", "8080"  # their ports in the sample
 APPLICATIONS = """
 server {
     listen 10.0.1.1:8000;
-    listen 127.0.0.1:3000;
     add_header Vary Cookie;
     location / { return 200 "web $request_uri"; }
     location = /ready { return 503; }
@@ -60,17 +57,13 @@ def block(page, heading, language):
 def localize(tmp_path_factory):
     """Runs the servers of all recipes, and returns a function that puts them into a text."""
     port = free_port()
-    with tempfile.TemporaryDirectory() as passwords:
-        Path(passwords).chmod(0o755)  # nginx's worker may be another user
-        Path(passwords, "htpasswd").write_text("ada:{PLAIN}secret\n")
-        new = {"10.0.": "127.0.", "8000": port, "3000": port, "/etc/nginx": passwords}
+    new = {"10.0.": "127.0.", "8000": port}
 
-        def replace(text):
-            return re.sub("|".join(map(re.escape, new)), lambda old: str(new[old[0]]), text)
+    def replace(text):
+        return re.sub("|".join(map(re.escape, new)), lambda old: str(new[old[0]]), text)
 
-        servers = replace(APPLICATIONS + block(PAGE, "Asking for a password", "nginx"))
-        with nginx_at(tmp_path_factory.mktemp("nginx"), servers, "127.0.0.1", port):
-            yield replace
+    with nginx_at(tmp_path_factory.mktemp("nginx"), replace(APPLICATIONS), "127.0.1.1", port):
+        yield replace
 
 
 @pytest.fixture
@@ -143,14 +136,6 @@ def test_inference_servers_take_over_refused_posts_and_all_get_a_stream(small, s
             connection.request("POST", "/v1/endless", headers=headers)
             servers.add(connection.getresponse().read(len("127.0.4.1")))
     assert servers == {b"127.0.4.1", b"127.0.4.2"}
-
-
-def test_only_the_right_password_reaches_the_application(small, start):
-    start("Asking for a password")
-    assert send(small, "/").getheader("WWW-Authenticate") == 'Basic realm="Staging"'
-    for login, status in {b"ada:secret": 200, b"ada:guess": 401}.items():
-        authorization = f"Basic {base64.b64encode(login).decode()}"
-        assert send(small, "/", Authorization=authorization).status == status
 
 
 def start_with_front_door(box, start, heading):

@@ -9,8 +9,11 @@ POINTERS = {
     "root alias index try_files autoindex file_server static": (
         f"gslb serves no static files, so make a web server the pool's server: {_OTHERS}"
     ),
-    "auth basic_auth auth_basic auth_basic_user_file auth_request forward_auth jwt oauth2 oidc": (
-        "gslb checks no passwords or logins: see docs/howto/recipes.md#asking-for-a-password"
+    "auth basic_auth auth_basic auth_basic_user_file": (
+        "write `auth: {basic: {file: htpasswd}}` in a route: see docs/howto/passwords.md"
+    ),
+    "auth_request forward_auth jwt oauth2 oidc": (
+        "write `auth.forward` in a route: see docs/howto/single-sign-on.md"
     ),
     "cache caching proxy_cache proxy_cache_path proxy_cache_valid": (
         f"gslb has no cache, so make one the pool's server: {_OTHERS}"

@@ -20,8 +20,9 @@ def remedy_for(folder, more):
     ("key", "pointer"),
     [
         ("root", "static files"),
-        ("basic_auth", "recipes.md#asking-for-a-password"),
-        ("basicAuth", "recipes.md#asking-for-a-password"),
+        ("basic_auth", "passwords.md"),
+        ("basicAuth", "passwords.md"),
+        ("auth_request", "single-sign-on.md"),
         ("cache", "no cache"),
         ("proxy_pass", "`pool`"),
         ("gzip", "`compression`"),
