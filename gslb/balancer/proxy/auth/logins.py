@@ -207,7 +207,7 @@ class _LoginWait:
         self._waits = waits
         self._attempt: int | None = None
 
-    def depend_on(self, work: Subrequest | passwords.Wait) -> None:
+    def depend_on(self, work: Subrequest | passwords.PasswordWait) -> None:
         self._work = work
         self._waits.add(self)
 

@@ -69,10 +69,10 @@ class _Login:
     is_decoy: bool
     rank: float  # the lowest goes first
     timeout: asyncio.TimerHandle = field(init=False)
-    waits: dict[Wait, Callable[[Verdict], None]] = field(default_factory=dict)
+    waits: dict[PasswordWait, Callable[[Verdict], None]] = field(default_factory=dict)
 
 
-class Wait:
+class PasswordWait:
     """A request that waits for its verdict."""
 
     __slots__ = ("_checker", "_login")
@@ -157,14 +157,14 @@ class PasswordChecker:
         authorization: bytes,
         client: bytes,
         on_verdict: Callable[[Verdict], None],
-    ) -> Verdict | Wait:
+    ) -> Verdict | PasswordWait:
         """Return the verdict if it needs no hash. Otherwise `on_verdict` gets it within WAIT_MAX_S.
 
         Args:
             auth: What the route demands.
             authorization: The value of the request's Authorization field, or b"".
             client: The result of `client_address.client_key`.
-            on_verdict: Is called once, and only if a Wait is returned and isn't cancelled.
+            on_verdict: Is called once, and only if a PasswordWait is returned and isn't cancelled.
         """
         name, password = _credentials(authorization)
         if not name or len(password) > PASSWORD_BYTES_MAX:
@@ -194,7 +194,7 @@ class PasswordChecker:
             login = _Login(key, auth.file, client, name, password, hashed, not own_hash, rank)
             if not self._enqueue(login):
                 return Verdict.BUSY
-        wait = Wait(self, login)
+        wait = PasswordWait(self, login)
         login.waits[wait] = on_verdict
         return wait
 
@@ -301,7 +301,7 @@ def _credentials(authorization: bytes) -> tuple[bytes, bytes]:
     return (name, password) if colon and b"\0" not in text else (b"", b"")
 
 
-def _deliver(login: _Login, wait: Wait, verdict: Verdict) -> None:
+def _deliver(login: _Login, wait: PasswordWait, verdict: Verdict) -> None:
     if (on_verdict := login.waits.pop(wait, None)) is not None:
         on_verdict(verdict)
 

@@ -13,7 +13,7 @@ import pytest
 
 from gslb.balancer.proxy.auth import passwords
 from gslb.balancer.proxy.auth.hasher import Hasher, HashResult
-from gslb.balancer.proxy.auth.passwords import PasswordChecker, Verdict, Wait
+from gslb.balancer.proxy.auth.passwords import PasswordChecker, PasswordWait, Verdict
 from gslb.common.limit_log import LimitLog
 from gslb.model import BasicAuth
 from gslb.model.passwords import parse_users
@@ -172,7 +172,7 @@ async def test_a_cancelled_wait_gets_no_verdict_and_costs_no_hash(site, hashes):
     ]
     staying = site.log_in("ada", "secret")
     for wait in waits * 2:
-        assert isinstance(wait, Wait)
+        assert isinstance(wait, PasswordWait)
         wait.cancel()
     assert await staying is Verdict.ADMITTED
     assert not verdicts
