@@ -36,15 +36,16 @@ def status(box, path, login=""):
 
 
 def problems(box):
-    return [one for one in box.status("eu-west")["problems"] if "password" in str(one)]
+    listed = get(f"{box.admin_url('eu-west')}/v1/cluster").json()["problems"]
+    return [one for one in listed if "password" in str(one)]
 
 
 def test_a_node_follows_its_password_file(small):
     service = parse(PAGE.split("```yaml\n")[1].split("```")[0])["services"][SERVICE]
-    small.file("gslb.yaml").update(f"services/{SERVICE}", http=service["http"])
-    for file in (small.file("eu-west.yaml"), small.file("us-east.yaml")):
-        if "routes" in file.get("balancer"):
-            file.remove("balancer/routes")
+    # With a second region, a login would fail over while the file is missing.
+    small.file("gslb.yaml").update(f"services/{SERVICE}", regions=["eu-west"], http=service["http"])
+    if "routes" in small.file("eu-west.yaml").get("balancer"):
+        small.file("eu-west.yaml").remove("balancer/routes")
     for name in small.file("gslb.yaml").get("services").keys() - {SERVICE}:
         small.file("gslb.yaml").remove(f"services/{name}")
     assert "can't read" in small.gslb("check").stderr
