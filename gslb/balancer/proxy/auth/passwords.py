@@ -96,6 +96,7 @@ class _Attempts:
 
     def add(self, client: bytes, amount: int) -> float:
         """Change the count of a client, and return it."""
+        client = client[:6]  # one IPv6 site has a /48, and could send each guess from another /64
         now = self._clock()
         count, since = self._counts.pop(client, (0.0, now))
         count = max(0.0, count * exp2((since - now) / ATTEMPTS_HALF_LIFE_S) + amount)

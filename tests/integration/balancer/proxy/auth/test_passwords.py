@@ -202,6 +202,15 @@ async def test_a_first_login_overtakes_the_guessers(site, hashes):
     assert len(hashes) <= 3
 
 
+async def test_a_guesser_with_a_whole_ipv6_site_counts_as_one(site, hashes):
+    login = site.log_in("bob", "hunter2")
+    for number in range(200):
+        network = bytes.fromhex("20010db80001") + number.to_bytes(2)
+        site.checker.check(AUTH, authorization("ada", "guess"), network, lambda _: None)
+    assert await login is Verdict.ADMITTED
+    assert len(hashes) <= 3
+
+
 async def test_a_user_overtakes_a_guesser_behind_the_same_address(site, hashes):
     for number in range(3000):
         site.log_in("ada", f"guess {number}")
