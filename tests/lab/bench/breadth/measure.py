@@ -12,6 +12,7 @@ from tests.lab.bench.breadth import name_servers
 from tests.lab.bench.breadth.backends import Backends, start_backends
 from tests.lab.bench.breadth.proxies import start_proxies
 from tests.lab.bench.breadth.setups import setups
+from tests.lab.bench.breadth.site_setups import site_setups
 from tests.lab.bench.breadth.target import Load, Target
 from tests.lab.bench.breadth.work import WORK
 from tests.lab.bench.comparison import Options, Row, by_turns, say
@@ -56,7 +57,7 @@ def _start(
         )
         return [target(*each, address="127.0.0.1") for each in started]
 
-    setup = setups(backends)[name]
+    setup = (setups(backends) | site_setups(backends))[name]
     site = replace(backends.site, processes=processes)
     site.write("openssl.conf", (backends.site.processes.folder / "openssl.conf").read_text())
     targets = [

@@ -52,6 +52,7 @@ def _gslb(site: Site, setup: Setup, port: int, name: str, program: str) -> int:
     if setup.to_servers == "tcp":
         # A region's URL needs an HTTP listener.
         http = f"{site.address}:{free_port()}"
+        listener.pop("http2", None)
         balancer["listen"] = [listener | {"tcp": "web"}, http]
         balancer["routes"] = [{"match": {}, "respond": {"status": 200}}]
         url = f"http://{http}"
@@ -123,6 +124,7 @@ def _haproxy(site: Site, setup: Setup, port: int, own: HAProxy) -> int:
         "backend web",
         *own.backend,
         *(f"server s{n} {each} cookie s{n} {server}" for n, each in enumerate(setup.servers)),
+        *own.sections,
     ]
     config = site.write("haproxy.cfg", "\n".join(lines) + "\n")
     return site.start("HAProxy", "haproxy", "-db", "-f", config)

@@ -24,6 +24,7 @@ class Nginx:
 class HAProxy:
     frontend: Sequence[str] = ()
     backend: Sequence[str] = ()
+    sections: Sequence[str] = ()  # further ones
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +51,7 @@ class Setup:
 
 
 def setups(backends: Backends) -> dict[str, Setup]:
-    """All setups, by the names that the rows use."""
+    """All setups but those of `site_setups.py`, by the names that the rows use."""
     web = backends.at(*backends.site.servers)
     node, https = backends.at(backends.node), backends.at(backends.https)
     redirect = Nginx(server="location / { return 302 https://eu.example.com$request_uri; }")
@@ -63,6 +64,7 @@ def setups(backends: Backends) -> dict[str, Setup]:
         "to-http2": Setup(backends.at(backends.http2), "http2", nginx=None),
         "grpc": Setup(backends.at(backends.grpc), "grpc", tls=True),
         "tcp": Setup(backends.at(backends.echo), "tcp", nginx=None, caddy=None),
+        "tcp-tls": Setup(backends.at(backends.echo), "tcp", tls=True, nginx=None, caddy=None),
         "proxy-protocol": Setup(web, proxy_protocol=True, caddy=None),
         "compression": _compression(web),
         "compression-node": _compression(node),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from base64 import b64encode
 from collections.abc import Callable
 from urllib.parse import quote
 
@@ -21,6 +22,7 @@ from tests.lab.bench.breadth.clients import (
 )
 from tests.lab.bench.breadth.name_servers import HOSTS
 from tests.lab.bench.breadth.programs import curl_uploads, dnsperf, grpc_calls, h2load, node_fetch
+from tests.lab.bench.breadth.site_setups import ORIGIN, PASSWORD, USER
 from tests.lab.bench.breadth.target import Load
 from tests.lab.bench.proxy.scenarios import HOST, MIB
 
@@ -41,13 +43,15 @@ APPLICATION = {
 }
 COOKIES = [("Cookie", f"cookie{number}={'v' * 40}") for number in range(25)]
 PREFLIGHT = {
-    "Origin": "https://www.example.com",
+    "Origin": ORIGIN,
     "Access-Control-Request-Method": "PUT",
     "Access-Control-Request-Headers": "authorization,content-type",
 }
 PROXY_HEADER = b"PROXY TCP4 192.0.2.7 192.0.2.1 50000 80\r\n"
 COMPRESSED = Response(field=b"content-encoding")
 REDIRECT = Response(302)
+LOGIN = {"Authorization": "Basic " + b64encode(f"{USER}:{PASSWORD}".encode()).decode()}
+GRANT = b"access-control-allow-origin"
 
 
 def _hex(rng: random.Random, digits: int = 12) -> str:
@@ -201,6 +205,11 @@ WORK: dict[str, dict[str, Load]] = {
         "TCP, a message of 100 bytes": tcp_messages(100, 2400, 16),
         "TCP, a message of 64 KiB": tcp_messages(64 << 10, 400, 4),
     },
+    "tcp-tls": {
+        "TCP with TLS, a new connection": tcp_connections,
+        "TCP with TLS, a message of 100 bytes": tcp_messages(100, 2400, 16),
+        "TCP with TLS, a message of 64 KiB": tcp_messages(64 << 10, 400, 4),
+    },
     "proxy-protocol": {"a connection with the PROXY protocol": fresh(PROXY_HEADER + GET)},
     "compression": {
         "gzip, 2 KB": _compressed("2k.json", "gzip", 800),
@@ -225,6 +234,19 @@ WORK: dict[str, dict[str, Load]] = {
     },
     "rewrite": {"rewriting a path and headers": kept(lambda rng: request(f"/api/v1/{_hex(rng)}"))},
     "redirect": {"a redirect": kept(lambda rng: request(f"/old/{_hex(rng)}"), REDIRECT)},
+    "redirect-group": {
+        "a redirect with a group": kept(lambda rng: request(f"/blog/{_hex(rng)}"), REDIRECT)
+    },
+    "on-success": {"a header only for successes": kept(GET, Response(field=b"immutable"))},
+    "error-page": {"a route's error page": kept(request("/closed"), Response(403, b"text/html"))},
+    "cors": {
+        "CORS, a response": kept(request(fields={"Origin": ORIGIN}), Response(field=GRANT)),
+        "CORS, an answered preflight": kept(
+            request("/", PREFLIGHT, method="OPTIONS"), Response(204, GRANT, has_body=False)
+        ),
+    },
+    "password": {"a password": kept(request(fields=LOGIN))},
+    "sign-on": {"single sign-on": kept(GET, count=800)},
     "deny-1000": {"1,000 denied networks": fresh(GET)},
     "split": {"a split between two pools": kept(_keyed(10**9))},
     "mirror": {"mirroring": kept(GET, count=800)},
