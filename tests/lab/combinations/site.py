@@ -7,6 +7,8 @@ from collections import defaultdict
 from pathlib import Path
 from typing import NamedTuple
 
+import bcrypt
+
 from tests.support.clusters.sandbox import free_port
 from tests.support.tls.certificates import Authority
 
@@ -28,6 +30,7 @@ LOCAL = "local.example.org"  # only in eu, for promises that depend on the state
 UNKNOWN = "unknown.example.org"
 
 TSIG_SECRET = base64.b64encode(b"k" * 32).decode()
+LOGIN = b"ada:correct-horse"
 ERROR_PAGE = b"<p>Sorry"
 
 
@@ -57,6 +60,9 @@ class Site:
         for name, text in {"cookie": "c" * 64, "tsig": TSIG_SECRET}.items():
             (folder / f"{name}.key").touch(0o600)
             (folder / f"{name}.key").write_text(text)
+        user, password = LOGIN.split(b":")
+        (folder / "htpasswd").touch(0o600)
+        (folder / "htpasswd").write_bytes(user + b":" + bcrypt.hashpw(password, bcrypt.gensalt(4)))
 
     def address(self, node: str, purpose: str) -> str:
         return f"{ADDRESSES[node]}:{self.ports[purpose]}"

@@ -120,9 +120,13 @@ def known_hosts_are_redirected(trial: Trial, value: str) -> Claims:
         yield visit, visit.status, 421
 
 
-@setting(is_fixed=True)
+@setting(UNSET, "yes", "tls", "client_ca", is_fixed=True)
 def tcp(draft: Draft, value: str) -> None:
-    draft.listeners["tcp"] = {"tcp": "raw"}
+    site = draft.site
+    tls = {"certificates": [site.of_regions.pair, site.of_hosts.pair]}
+    if value == "client_ca":
+        tls["client_ca"] = site.authority.file
+    draft.listeners["tcp"] = {"tcp": "raw"} | ({} if value == "yes" else {"tls": tls})
     draft.add_pool("raw", "ab")
 
 
@@ -131,6 +135,9 @@ def bytes_pass_unchanged(trial: Trial, value: str) -> Claims:
     for name in ("get", "post", "websocket"):
         visit = trial.send_once(KINDS[name].request, listener="tcp", pool="raw")
         yield visit, [arrival.fields.get("x-secret") for arrival in visit.arrivals], ["1"]
+    anonymous = Request("no certificate", listener="tcp", pool="raw", has_certificate=False)
+    visit = trial.send_once(anonymous)
+    yield visit, bool(visit.arrivals), value != "client_ca"
 
 
 @setting("http", "https", "http2", "https-by-address", is_fixed=True)

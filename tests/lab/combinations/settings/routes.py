@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from base64 import b64encode
 from urllib.parse import urlsplit
 
 from tests.lab.combinations.client import CLIENT, Request
 from tests.lab.combinations.draft import CLIENT_NETWORKS, LONG, Draft, Keys
 from tests.lab.combinations.servers import TEXT
 from tests.lab.combinations.setting import UNSET, Claims, setting
-from tests.lab.combinations.site import EDGE, ERROR_PAGE, LOCAL, UNKNOWN
+from tests.lab.combinations.site import EDGE, ERROR_PAGE, LOCAL, LOGIN, UNKNOWN
 from tests.lab.combinations.trial import Trial
 
 ENTRIES = ("eu", EDGE)
@@ -265,6 +266,30 @@ def strangers_reach_no_server(trial: Trial, value: str) -> Claims:
         for path in ("/app", "/down"):
             visit = trial.send(Request("stranger", path, pool=None, client=STRANGER, node=node))
             yield visit, visit.status, 403
+
+
+@setting()
+def auth(draft: Draft, value: str) -> None:
+    """The servers answer the subrequest with 200, and no visit counts it, since it has no `id`."""
+    draft.add_pool("sso", proxy_protocol=None)
+    sign_on = {"pool": "sso", "path": "/check", "headers": ["x-login"], "sign_in": "/app/login"}
+    password = {"file": draft.site.folder / "htpasswd"}
+    draft.routes["member"] = {"pool": "web", "auth": {"forward": sign_on}}
+    draft.routes["staff"] = {"pool": "web", "auth": {"basic": password}}
+
+
+@auth.promise
+def only_logins_reach_a_server(trial: Trial, value: str) -> Claims:
+    login = {"authorization": f"Basic {b64encode(LOGIN).decode()}"}
+    for node in ENTRIES:
+        for body in (b"", TEXT[:20_000]):
+            request = Request("login", "/staff", method="POST", body=body, node=node)
+            visit = trial.send(request, pool=None)
+            yield visit, visit.status, 401
+            visit = trial.send(request, fields=login)
+            yield visit, visit.status, 200
+            visit = trial.send(request, path="/member", fields={"x-login": "forged"})
+            yield visit, [arrival.fields.get("x-login") for arrival in visit.arrivals], [None]
 
 
 @setting(UNSET, "route", "pool", "balancer")
