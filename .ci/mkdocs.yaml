@@ -53,6 +53,7 @@ nav:
           - Apply a change: howto/apply.md
           - Manage servers: howto/servers.md
           - Deploy your application: howto/rolling-deployment.md
+          - A blue/green release: howto/blue-green.md
           - Install and upgrade: howto/deploy.md
           - Run several nodes in a region: howto/several-nodes.md
           - Run drills: howto/drills.md
@@ -60,6 +61,9 @@ nav:
       - Set up:
           - Prepare for production: howto/production.md
           - Hosts and secrets: howto/init.md
+          - Routes for all regions: howto/site-routes.md
+          - Passwords: howto/passwords.md
+          - Single sign-on: howto/single-sign-on.md
           - Sessions and logins: howto/sessions.md
           - Overload: howto/overload.md
           - Fast failover for browsers: howto/browsers.md
@@ -70,6 +74,7 @@ nav:
           - A company network: howto/company-network.md
           - Migrate a domain: howto/migration.md
           - Come from nginx, HAProxy or Traefik: howto/coming-from.md
+          - Take port 443 from nginx: howto/replacing-nginx.md
           - Downloads from mirrors: howto/mirrors.md
           - Recipes for the proxy: howto/recipes.md
           - Run behind a load balancer: howto/behind-a-balancer.md

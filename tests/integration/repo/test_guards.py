@@ -650,6 +650,13 @@ GUARDS = [
         "",
         "tests/simulated/overrides/test_failing_regions.py -k not_taken_out",
     ),
+    Guard(
+        38,
+        "gslb/balancer/proxy/handler.py",
+        "exchange.route.has_login_step and not exchange.has_passed_login",
+        "False",
+        "tests/integration/balancer/proxy/auth/test_logins_between_regions.py",
+    ),
 ]
 
 

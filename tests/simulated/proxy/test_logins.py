@@ -148,3 +148,4 @@ def test_challenges_that_are_not_new_cannot_veto_a_revision(new_cluster):
     guesses = Crowd("dublin", 10, from_s=0, networks=2, paths=("/admin",), is_measured=False)
     start_crowds(cluster, guesses)
     apply(cluster, exit_code=0)
+    assert cluster.get("dublin", "/other").status == 401

@@ -214,6 +214,7 @@ async def test_a_request_that_stays_as_evidence_is_not_moved_after_its_login(two
     assert [(await eu.ask(COOKIE)).whole for _ in range(2)] == [b"us-east", b"eu-west"]
 
 
+@pytest.mark.rule(38)
 async def test_no_signature_replaces_a_login(two):
     eu, _ = await two()
     runtime = eu.running.proxy.runtime
