@@ -126,6 +126,7 @@ class OverrideControl(Component):
         while True:
             await asyncio.sleep(LEASE_CHECK_S)
             self._record_expired_leases()
+            self._undo_log.forget_ended(self.active())
 
     # Changes
 

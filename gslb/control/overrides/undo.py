@@ -6,6 +6,7 @@ again by mistake, undoing that must leave it drained.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 
 from gslb.common.lww_map import Stamp
@@ -39,6 +40,11 @@ class UndoLog:
             del self._changes[next(iter(self._changes))]
         return change_id
 
+    def forget_ended(self, active: Iterable[Override]) -> None:
+        """Forget the changes of targets that have no override any more, and may be gone themselves."""
+        keys = {override.key for override in active}
+        self._changes = {name: pair for name, pair in self._changes.items() if pair[0].key in keys}
+
     def reversal(self, request: OverrideRequest, overrides: Overrides, now_ms: int) -> Override:
         """Return the entry that undoes the change `request.undo`.
 
@@ -47,7 +53,9 @@ class UndoLog:
         """
         override, replaced = self._changes.get(request.undo or "", (None, None))
         if override is None or override.target != request.target:
-            message = f"this node doesn't remember such a change of {request.target}"
+            message = (
+                f"that override of {request.target} has ended, or this node doesn't remember it"
+            )
             raise ChangeRefused(message, 409, "undo")
         current = overrides.entries.get(override.key)
         if current is None or current.stamp != override.stamp:
