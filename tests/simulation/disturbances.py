@@ -480,6 +480,8 @@ def terms_of(scenario: Disturbance) -> Terms:
         primary=PRIMARY if scenario.manual else "",
         cut_off=tuple(spell[1:] for spell in spells if spell.fault in {Fault.FREEZE, Fault.UPLINK}),
         unreachable=tuple(unreachable),
+        # The next probe begins within 2 s, and fails after 1.9 s.
+        proof_s=4.0 if scenario.fault is Fault.FIREWALL else 0.0,
     )
 
 

@@ -67,6 +67,7 @@ class Terms:
         primary: The first region of a service with a manual failback; else "".
         cut_off: When nodes were frozen or cut off, and so learned nothing.
         unreachable: When a write may have found no server within 3 s.
+        proof_s: How long an edge that alone has lost the primary keeps its hold to itself.
     """
 
     topology: Topology
@@ -77,6 +78,7 @@ class Terms:
     primary: str = ""
     cut_off: tuple[Period, ...] = ()
     unreachable: tuple[Period, ...] = ()
+    proof_s: float = 0.0
 
 
 def _overlaps(periods: Iterable[Period], from_s: float, until_s: float) -> bool:
@@ -136,7 +138,7 @@ def a_former_primary_executes_no_writes(terms: Terms, trace: Trace) -> Iterator[
     """
     if not terms.primary:
         return
-    delay_s = SPREAD_S + travel_s(terms.topology, round_trips=2)
+    delay_s = terms.proof_s + SPREAD_S + travel_s(terms.topology, round_trips=2)
     allowing = (one for one in trace.commands if {"undrain", "--sessions-until"} & {*one.arguments})
     allowed_s = min((one.at_s for one in allowing), default=math.inf)
     first_s = {terms.primary: -math.inf}
