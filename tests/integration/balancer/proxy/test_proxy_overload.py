@@ -717,10 +717,14 @@ async def test_connections_of_http2_are_served_a_few_in_each_turn(http2, backend
     running = await http2(await backend())
     batches = []
     run_each = multiplexer._each
+
+    def count_each(step, connections):
+        due = list(connections)
+        batches.append(len(due))
+        run_each(step, due)
+
     monkeypatch.setattr(multiplexer, "TURN_CONNECTIONS_MAX", 3)
-    monkeypatch.setattr(
-        multiplexer, "_each", lambda step, due: (batches.append(len(due)), run_each(step, due))
-    )
+    monkeypatch.setattr(multiplexer, "_each", count_each)
     async with contextlib.AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(Http2Client(running.port)) for _ in range(20)]
         replies = await asyncio.gather(*(client.get() for client in clients))

@@ -16,9 +16,9 @@ from tests.lab.fuzz.framing.conversation import Conversation
 # name -> a function, a part of its source, and what replaces it
 FAULTS = {
     "a pipelined request is sent as part of a body": (
-        Connection._take_body,
-        "return data[end : end + length]",
-        "return data[end:]",
+        Connection._split_body,
+        "return [body] if body else []",
+        "return [data] if body else []",
     ),
     "a pipelined request is lost": (Connection._keep_rest, "self._buffer_rest(rest)", "pass"),
     "a request has a length and chunks": (
@@ -33,7 +33,7 @@ FAULTS = {
     ),
     "data after a response is forwarded": (Upstream._forward_body, "(data[:used],)", "(data,)"),
     "a response to HEAD has a body": (Upstream._forward_head, 'request.method == b"HEAD"', "False"),
-    "an empty chunk ends a response": (ChunkedEncoder.encode, " if size else ()", ""),
+    "a chunk is longer than its size": (ChunkedEncoder.encode, "% size", "% (size - 1)"),
 }
 
 

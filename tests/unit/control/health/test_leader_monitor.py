@@ -58,7 +58,7 @@ class Edge:
             leaders=self.leaders.known,
             remote_servers=list,
             server_tables=None,
-            failing=dict,
+            failing=lambda **_: {},
         )
         for part in (regions, self.checks, self.leaders):
             part.configure(self.plan)

@@ -49,7 +49,7 @@ class Node:
             leaders=dict,
             remote_servers=lambda: self.remote_servers,
             server_tables=None,
-            failing=dict,
+            failing=lambda **_: {},
         )
 
     def _apply(self):
