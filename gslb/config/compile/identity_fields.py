@@ -39,11 +39,15 @@ def identity_fields(
 
 
 def _copies(route: RouteSection, fields: Sequence[str]) -> Iterator[str]:
-    """Yield the fields in which a route passes any of these on under another name."""
+    """Yield the fields in which a route passes any of these on under another name.
+
+    Authorization and Cookie don't count. A server verifies them, and the clients of open routes need them.
+    """
     edits = route.request_headers
     variables = [canonical(f"{{header:{name}}}".encode()) for name in fields]
     for name, template in (*edits.set.items(), *edits.add.items()) if edits else ():
-        if any(variable in canonical(template.encode()) for variable in variables):
+        is_copy = any(variable in canonical(template.encode()) for variable in variables)
+        if is_copy and name.lower() not in ("authorization", "cookie"):
             yield name
 
 
