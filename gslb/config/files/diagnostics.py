@@ -131,7 +131,9 @@ def _instead_of_switch(model: type[BaseModel], path: KeyPath, value: object) -> 
         return None
     word = str(value).lower()
     if word in {"off", "false", "no"}:
-        return "to switch it off, leave the key out"
+        # A route without one of these keys has the value of its service.
+        has_none = path[-1] in ("auth", "cors") and "routes" in path
+        return f"to switch it off, {'write `none`' if has_none else 'leave the key out'}"
     return how_to_enable(str(path[-1]), field.annotation) if word in {"on", "true", "yes"} else None
 
 

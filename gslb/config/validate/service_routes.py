@@ -19,6 +19,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import RegionFile
 from gslb.config.schema.routes import RouteSection
+from gslb.config.schema.service_routes import HttpSection
 from gslb.config.schema.services import ServiceSection
 from gslb.config.validate.route_hosts import serves
 from gslb.config.validate.routes import check_route_list
@@ -46,7 +47,7 @@ def check_service_routes(main: Source[ClusterFile], regions: Sequence[Source[Reg
         if len(source.route_lists) > 1:
             _check_hosts(main.document, cluster, source, redirecting - {source.region})
         if source.route_lists:
-            _check_logins(source)
+            _check_logins(cluster, source)
     _check_unused_regions(cluster, main.route_lists, regions)
 
 
@@ -194,15 +195,30 @@ class _Guard(NamedTuple):
         return "the region's route" if self.hosts == ("*",) else some_names(self.hosts)
 
 
-def _check_logins(source: Source[RegionFile]) -> None:
+def _without_copies(cluster: ClusterFile, lists: Sequence[RouteList]) -> Iterator[RouteList]:
+    """Leave out the services with an earlier one's `http`, which are like its aliases."""
+    seen: dict[str, HttpSection] = {}  # by their text, because sections can't be hashed
+    for written in lists:
+        http = cluster.services[written.service].http if written.service else None
+        # A route with a `host` applies to only some names, so the services would differ.
+        if http is not None and not any(route.match.hosts for route in http.routes):
+            text = repr(http)
+            if seen.get(text) == http:
+                continue
+            seen[text] = http
+        yield written
+
+
+def _check_logins(cluster: ClusterFile, source: Source[RegionFile]) -> None:
     """Report the ways to a pool that would bypass the login in front of it.
 
     A login of a single route counts, too, because its servers can't tell by which Host a request
     for that path has come.
     """
     assert source.balancer is not None
+    lists = list(_without_copies(cluster, source.route_lists))
     guards: dict[str, dict[_Guard, None]] = {}  # by pool
-    for written in source.route_lists:
+    for written in lists:
         for route in written.routes:
             for _, pool in route.destination_pools() if route.access.auth else ():
                 guard = _Guard(written.service, route.match.host_patterns)
@@ -213,7 +229,7 @@ def _check_logins(source: Source[RegionFile]) -> None:
         document.add_at(path, message, remedy)
 
     remedy = "give this route an `auth`, or `auth: none` if it is meant to be open"
-    for written in source.route_lists:
+    for written in lists:
         for index, route in enumerate(written.routes):
             for key, pool in route.destination_pools() if route.auth is None else ():
                 avoided = (

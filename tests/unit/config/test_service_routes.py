@@ -285,6 +285,26 @@ def test_a_route_around_a_login_must_state_its_own(tmp_path, route):
     assert errors(tmp_path, APP, service("www", f"auth: none, routes: [{{{route}}}]")) == []
 
 
+def test_services_with_the_same_routes_do_not_lead_around_each_other(tmp_path):
+    """`gslb init` gives a domain and its www the same `http`."""
+
+    def count(*names, match="path: /admin", last=""):
+        http = f"routes: [{{match: {{{match}}}, pool: app, auth: {SIGN_ON}}}, {{pool: app}}]"
+        found = errors(tmp_path, *(service(name, http) for name in names), last)
+        return sum("without the login" in one[2] for one in found)
+
+    assert count("app", "www") == 0
+    assert count("app", "www", last=service("other", "routes: [{pool: app}]")) == 1
+    assert count("app", "*", match="path: /admin, host: app.example.com") > 0
+
+
+@pytest.mark.parametrize("key", ["auth", "cors"])
+def test_off_in_a_route_points_to_none(tmp_path, key):
+    """Without the key, the route would have the service's value."""
+    with pytest.raises(ConfigError, match="to switch it off, write `none`"):
+        config_of(tmp_path, service("app", f"routes: [{{pool: app, {key}: off}}]"))
+
+
 def test_any_login_for_some_hosts_guards_its_pool(tmp_path):
     def routes(host, rest=""):
         return f"{{match: {{path: /a, {host}}}, pool: app, auth: {SIGN_ON}}}, {{{rest}pool: app}}"
