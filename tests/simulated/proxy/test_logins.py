@@ -124,6 +124,18 @@ def test_a_drill_reports_a_login_as_not_checked(new_cluster, status):
     assert not [text for text in result["checked"] if "serves" in text]
 
 
+@pytest.mark.parametrize(("networks", "pages"), [(1, False), (10, True)])
+def test_a_failing_callback_pages_only_with_many_networks(new_cluster, networks, pages):
+    cluster = with_sign_on(new_cluster)
+    locate_crowds(cluster)
+    alert_at_once(cluster, "error_rate")
+    callbacks = Crowd("dublin", 5, from_s=0, networks=networks, paths=("/oauth2/callback",))
+    visit(cluster, Crowd("dublin", 1, from_s=0), replace(callbacks, is_measured=False))
+    cluster.servers["dublin-web-2"].statuses["/oauth2/callback"] = 500
+    cluster.wait(20)
+    assert any(one.level == "page" for one in cluster.trace.notifications) == pages
+
+
 def protect(cluster, *paths, **settings):
     login = {"auth": {"forward": SIGN_ON["forward"] | {"pool": "web"}}}
     routes = [{"match": {"path": list(paths)}, "pool": "web"} | login, {"match": {}, "pool": "web"}]

@@ -256,6 +256,10 @@ def are_others_served(
     passive_health: PassiveHealth, pool: str, error_rate: float, tolerated: float, now: float
 ) -> bool:
     """Return whether a few networks explain a pool's `error_rate` of the last RECENT_S."""
+    # Users rarely sign in, so a stranger is often the only client of a sign-on pool. Its subrequests
+    # count for the pools of their routes, which page if it really fails.
+    if pool in passive_health.sign_on_pools and not has_many_victims(passive_health, pool, now):
+        return True
     return has_few_sources(
         passive_health.votes_of_pool(pool, now - RECENT_S, now),
         error_rate,
