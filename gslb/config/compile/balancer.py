@@ -38,6 +38,7 @@ from gslb.model import (
 from gslb.model.routes import ErrorPage
 
 _NO_ROUTE_PAGE = ErrorPage(b"text/plain; charset=utf-8", b"no route matches this request\n")
+_NO_ROUTE_FIELDS = ("X-Gslb-Error", "no_route"), ("Cache-Control", "no-store")
 
 
 def compile_balancer(
@@ -214,7 +215,9 @@ def _compile_action(route: RouteSection) -> Split | Redirect | Respond | None:
         return route.redirect.rule()
     if isinstance(route, NoRoute):
         page = route.error_pages.get("404", _NO_ROUTE_PAGE)
-        return Respond(HTTPStatus.NOT_FOUND.value, page.body, page.content_type.decode())
+        return Respond(
+            HTTPStatus.NOT_FOUND.value, page.body, page.content_type.decode(), _NO_ROUTE_FIELDS
+        )
     return None if route.respond is None else route.respond.rule()
 
 

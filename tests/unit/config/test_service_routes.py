@@ -147,7 +147,9 @@ def test_requests_without_a_route_get_the_error_page(tmp_path):
     routes = "routes: [{match: {path: /a}, pool: web}]"
     services = service("a", routes), service("b", f"error_pages: {{404: own.html}}, {routes}")
     find = router(config_of(tmp_path, *services, west=REGION + "  error_pages: {404: region.html}"))
-    assert find("a.example.com").action == Respond(404, b"region", "text/html; charset=utf-8")
+    fields = ("X-Gslb-Error", "no_route"), ("Cache-Control", "no-store")
+    expected = Respond(404, b"region", "text/html; charset=utf-8", fields)
+    assert find("a.example.com").action == expected
     assert find("b.example.com").action.body == b"own"
 
 
