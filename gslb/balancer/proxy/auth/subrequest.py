@@ -7,7 +7,7 @@ retries and breakers. This module stands in for the client that such a request u
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from http import HTTPStatus
 from typing import NamedTuple
@@ -20,11 +20,10 @@ from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Deadlines
 from gslb.balancer.proxy.servers.connector import Connector
 from gslb.balancer.proxy.servers.pool import ProxyPool
-from gslb.balancer.proxy.servers.upstream import Upstream
-from gslb.balancer.proxy.servers.upstream_request import UpstreamRequest
+from gslb.balancer.proxy.servers.upstream_request import SideRequestOwner, UpstreamRequest
 from gslb.balancer.proxy.service_cells import NO_HOST
 from gslb.common.logs import is_repeat
-from gslb.http.response_head import ResponseHead, bad_response
+from gslb.http.response_head import ResponseHead
 from gslb.model import BuiltinLimit, Server
 
 BODY_BYTES_MAX = 262_144  # enough for a login page with its styles
@@ -45,7 +44,7 @@ class NoResponse(NamedTuple):
     is_unsent: bool
 
 
-class Subrequest:
+class Subrequest(SideRequestOwner):
     """The RequestOwner and the Downstream of one such GET.
 
     Its creator calls `send`, then `sweep` periodically, and at last `cancel`.
@@ -56,7 +55,6 @@ class Subrequest:
         on_end: Is called with the result, in a later iteration of the event loop.
     """
 
-    wants_upgrade = False
     write_paused = False
 
     def __init__(
@@ -166,27 +164,6 @@ class Subrequest:
 
     def crashed(self) -> None:
         self.abort()
-
-    def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None:
-        raise bad_response("101 without a request for an upgrade")
-
-    def failed_after_head(self, *, has_stalled: bool = False) -> None: ...
-    def call_timed_out(self) -> None: ...
-    def cancelled(
-        self, reason: str, logged_as: str, server: Server | None, upstream: Upstream | None
-    ) -> None: ...
-
-    def successor(self, tried: Collection[str]) -> None:
-        return None
-
-    def server_finished(self, status_line: bytes, server: Server) -> bool:
-        return False
-
-    def can_leave_region(self) -> bool:
-        return False
-
-    def passes_on_region_error(self) -> bool:
-        return False
 
     # As the Downstream, which sends no body
 

@@ -24,7 +24,7 @@ docs/concepts/outcomes.md#retries-in-another-region has the rules.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable
 from http import HTTPStatus
 from typing import Literal
 
@@ -37,8 +37,7 @@ from gslb.balancer.proxy.request_meter import LOGIN_REDIRECTS, RequestMeter, net
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.servers.connector import Connector
-from gslb.balancer.proxy.servers.upstream import Upstream
-from gslb.balancer.proxy.servers.upstream_request import UpstreamRequest
+from gslb.balancer.proxy.servers.upstream_request import SideRequestOwner, UpstreamRequest
 from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.region_retry_budget import RegionRetryBudget
 from gslb.balancer.retry_policy import SAFE_METHODS
@@ -53,8 +52,8 @@ from gslb.health.passive.passive_checks import RequestSample, Served
 from gslb.http.cookies import cookie_changes
 from gslb.http.paths import path_prefix
 from gslb.http.request_head import method_overrides
-from gslb.http.response_head import ResponseHead, bad_response
-from gslb.model import BuiltinLimit, Plan, Server, ServicePool, Spillover
+from gslb.http.response_head import ResponseHead
+from gslb.model import BuiltinLimit, Plan, ServicePool, Spillover
 
 # These errors mean that the pool has more requests than it can serve. See `RegionRetries.divert`.
 OVERLOAD_ERRORS = frozenset({"queue_full", "queue_timeout", "servers_overloaded"})
@@ -209,15 +208,13 @@ class RegionRetries:
         return not isinstance(self._sticky.session_in(exchange.pool, exchange), NoSession)
 
 
-class RegionRetry:
+class RegionRetry(SideRequestOwner):
     """The copy of one request, until the head of its response has arrived.
 
     The copy is an UpstreamRequest of its own, and this class is its RequestOwner. If it wins, the
     client's UpstreamRequest takes over its connection, and forwards the response like any other.
     Nothing cancels a copy that is no longer needed: its result is ignored.
     """
-
-    wants_upgrade = False
 
     def __init__(
         self,
@@ -284,31 +281,6 @@ class RegionRetry:
             self._end(copy if is_good else None)
         copy.cancel()  # unless its try was taken over
         copy.tries_ended()  # its retries refer to it, which is a reference cycle
-
-    # The rest of RequestOwner. A copy has no session, goes to no third place, and ends at its head.
-
-    def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None:
-        raise bad_response("101 without a request for an upgrade")
-
-    def send_head(self, head: bytes, body: bytes | None = None) -> None: ...
-    def response_done(self, status_line: bytes, seconds: float, server: Server | None) -> None: ...
-    def failed_after_head(self, *, has_stalled: bool = False) -> None: ...
-    def call_timed_out(self) -> None: ...
-    def cancelled(
-        self, reason: str, logged_as: str, server: Server | None, upstream: Upstream | None
-    ) -> None: ...
-
-    def successor(self, tried: Collection[str]) -> None:
-        return None
-
-    def server_finished(self, status_line: bytes, server: Server) -> bool:
-        return False
-
-    def can_leave_region(self) -> bool:
-        return False
-
-    def passes_on_region_error(self) -> bool:
-        return False
 
 
 class _WithoutInterim(ResponseWriter):

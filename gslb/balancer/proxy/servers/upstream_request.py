@@ -53,7 +53,7 @@ from gslb.http.forwarding import Peer
 from gslb.http.proxy_protocol import ConnectionAddresses
 from gslb.http.region_hop import MISDIRECTED
 from gslb.http.request_head import is_connection_login, method_overrides
-from gslb.http.response_head import ResponseHead, is_connection_challenge
+from gslb.http.response_head import ResponseHead, bad_response, is_connection_challenge
 from gslb.http.socket_reader import tcp_path
 from gslb.model import BuiltinLimit, Server
 from gslb.model.balancing import DECLINED_STATUSES
@@ -120,6 +120,38 @@ class RequestOwner(Protocol):
     def passes_on_region_error(self) -> bool: ...
     @property
     def wants_upgrade(self) -> bool: ...
+
+
+class SideRequestOwner:
+    """The defaults for the RequestOwner of a request that gslb sends beside a client's.
+
+    Such a request has no session, goes to no further region, and writes nothing to the client.
+    """
+
+    wants_upgrade = False
+
+    def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None:
+        raise bad_response("101 without a request for an upgrade")
+
+    def send_head(self, head: bytes, body: bytes | None = None) -> None: ...
+    def response_done(self, status_line: bytes, seconds: float, server: Server | None) -> None: ...
+    def failed_after_head(self, *, has_stalled: bool = False) -> None: ...
+    def call_timed_out(self) -> None: ...
+    def cancelled(
+        self, reason: str, logged_as: str, server: Server | None, upstream: Upstream | None
+    ) -> None: ...
+
+    def successor(self, tried: Collection[str]) -> None:
+        return None
+
+    def server_finished(self, status_line: bytes, server: Server) -> bool:
+        return False
+
+    def can_leave_region(self) -> bool:
+        return False
+
+    def passes_on_region_error(self) -> bool:
+        return False
 
 
 class UpstreamRequest:
