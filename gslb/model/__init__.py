@@ -9,7 +9,7 @@ Import the types from here, not from the submodules.
 
 from __future__ import annotations
 
-from gslb.model.access import AccessPolicy, AccessRule, Auth, NetworkSet
+from gslb.model.access import AccessPolicy, AccessRule, Auth, BasicAuth, ForwardAuth, NetworkSet
 from gslb.model.admin_access import AdminAccess, Operator, Scope
 from gslb.model.autoscaling import ScalingRule, Thresholds
 from gslb.model.balancing import (
@@ -44,7 +44,6 @@ from gslb.model.hooks import Hook
 from gslb.model.identifiers import NodeId, OverrideTarget, ServerKey, service_key
 from gslb.model.limits import ConcurrencyLimit, Limits, RateLimit
 from gslb.model.listeners import UNIX, KeyPair, Listener, ListenTls, ServerTls
-from gslb.model.passwords import BasicAuth
 from gslb.model.regions import (
     TTL_MAX_S,
     Address,
@@ -70,7 +69,6 @@ from gslb.model.routes import (
     RouteTimeouts,
     Split,
 )
-from gslb.model.sign_on import ForwardAuth
 from gslb.model.steering import (
     Candidate,
     Decision,

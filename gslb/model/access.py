@@ -9,11 +9,6 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Literal
 
-from gslb.model.passwords import BasicAuth
-from gslb.model.sign_on import ForwardAuth
-
-Auth = BasicAuth | ForwardAuth
-
 _IPV4_COUNT = 1 << 32
 
 
@@ -109,6 +104,37 @@ class AccessRule:
         if self.allow is None or other.allow is None:
             return AccessRule(self.allow or other.allow, self.deny | other.deny)
         return AccessRule(self.allow & other.allow, self.deny | other.deny)
+
+
+@dataclass(frozen=True, slots=True)
+class BasicAuth:
+    """HTTP Basic authentication (RFC 7617) with the users of an htpasswd file.
+
+    Attributes:
+        file: Its absolute path. The users are a secret, so they are no part of the Plan.
+    """
+
+    file: str
+
+
+@dataclass(frozen=True, slots=True)
+class ForwardAuth:
+    """Single sign-on: a subrequest asks a pool whether each request may pass.
+
+    Attributes:
+        pool: The pool that gets the subrequest.
+        path: The subrequest's target.
+        headers: The fields of a 2xx response that are copied to the request.
+        sign_in: Where a 401 sends a page's GET, or "" to pass the 401 on.
+    """
+
+    pool: str
+    path: str
+    headers: tuple[str, ...] = ()
+    sign_in: str = ""
+
+
+Auth = BasicAuth | ForwardAuth
 
 
 class AccessChange(Enum):

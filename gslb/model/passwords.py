@@ -28,22 +28,6 @@ _DES_CRYPT = re.compile(rb"[./A-Za-z0-9]{13}")
 
 
 @dataclass(frozen=True, slots=True)
-class BasicAuth:
-    """HTTP Basic authentication (RFC 7617) with the users of an htpasswd file.
-
-    Attributes:
-        file: Its absolute path. The users are a secret, so they are no part of the Plan.
-    """
-
-    file: str
-
-    @property
-    def challenge(self) -> bytes:
-        """The value of WWW-Authenticate. Browsers no longer show the realm."""
-        return b'Basic realm="Restricted", charset="UTF-8"'
-
-
-@dataclass(frozen=True, slots=True)
 class Users:
     """The hash of each user's password, by name. Both are bytes, as in the file."""
 

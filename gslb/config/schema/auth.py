@@ -9,10 +9,9 @@ from annotated_types import MaxLen
 from pydantic import AfterValidator, Field, Strict, model_validator
 
 from gslb.balancer.routing.rewrite import UNTOUCHABLE_REQUEST, canonical
-from gslb.config.schema.passwords import BasicAuthSection
-from gslb.model import Auth, ForwardAuth
+from gslb.model import Auth, BasicAuth, ForwardAuth
 from gslb.model.keys import Hint, Section, WrittenAs, fitting, or_keyword, refusal
-from gslb.model.types import FieldName, Name
+from gslb.model.types import FieldName, FilePath, Name
 
 HEADERS_MAX = 32
 
@@ -54,6 +53,15 @@ _SignIn = Annotated[
     AfterValidator(_without_rd),
 ]
 _CopiedField = Annotated[FieldName, AfterValidator(_copied_field)]
+
+
+class BasicAuthSection(Section):
+    """Asks for a user and a password."""
+
+    file: FilePath = Field(description="an htpasswd file, which is a secret")
+
+    def rule(self) -> BasicAuth:
+        return BasicAuth(self.file)
 
 
 class ForwardAuthSection(Section):

@@ -41,7 +41,10 @@ from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.http.cookies import with_private_cookies
 from gslb.http.own_responses import RETRY_AFTER_S
 from gslb.http.sweeper import Sweep
-from gslb.model import Auth, Balancer, BasicAuth, ForwardAuth, Route
+from gslb.model import Auth, Balancer, ForwardAuth, Route
+
+# The realm is fixed, because browsers no longer show it.
+_BASIC_CHALLENGE = b'WWW-Authenticate: Basic realm="Restricted", charset="UTF-8"\r\n'
 
 _Answer = TypeVar("_Answer")
 
@@ -168,11 +171,11 @@ class Logins:
             subrequest.send(pool, deadlines, message, fails_open=fails_open)
         else:
             authorization = exchange.header(b"authorization") or b""
-            on_verdict = partial(wait.end, partial(_judge_password, auth))
+            on_verdict = partial(wait.end, _judge_password)
             client = exchange.connection.client_key()
             answer = self._checker.check(auth, authorization, client, on_verdict)
             if isinstance(answer, passwords.Verdict):
-                return _judge_password(auth, answer)
+                return _judge_password(answer)
             wait.depend_on(answer)
         return WaitForLogin(wait.begin)
 
@@ -256,7 +259,7 @@ def _identity_fields(exchange: HttpExchange, logins: Sequence[Auth]) -> tuple[st
     return names
 
 
-def _judge_password(auth: BasicAuth, verdict: passwords.Verdict) -> LoginResult:
+def _judge_password(verdict: passwords.Verdict) -> LoginResult:
     if verdict is passwords.Verdict.ADMITTED:
         return LoginAdmission()
     if verdict is passwords.Verdict.UNAVAILABLE:
@@ -265,5 +268,4 @@ def _judge_password(auth: BasicAuth, verdict: passwords.Verdict) -> LoginResult:
     if verdict is passwords.Verdict.BUSY:
         fields = b"Retry-After: %d\r\n" % RETRY_AFTER_S
         return Challenge(Refusal.of("login_busy")._replace(fields=fields))
-    fields = b"WWW-Authenticate: %b\r\n" % auth.challenge
-    return Challenge(Refusal.of("login_required")._replace(fields=fields))
+    return Challenge(Refusal.of("login_required")._replace(fields=_BASIC_CHALLENGE))
