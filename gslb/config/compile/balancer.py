@@ -21,7 +21,6 @@ from gslb.config.schema.service_routes import NoRoute, ServiceRoute
 from gslb.model import (
     Balancer,
     ConcurrencyLimit,
-    ForwardAuth,
     Limits,
     NetworkSet,
     Pool,
@@ -99,9 +98,7 @@ def _client_schemes(
     schemes: dict[str, str] = {}
     for route in routes:
         uses_tls = route.listener in tls_names if route.listener and tls_names else has_tls
-        auth = route.access.auth
-        sign_on = (auth.pool,) if isinstance(auth, ForwardAuth) else ()
-        for pool in {*route.pools, *sign_on} - balancer.tcp_pools:
+        for pool in set(route.used_pools) - balancer.tcp_pools:
             schemes[pool] = "https" if uses_tls else schemes.get(pool, "http")
     return schemes
 

@@ -20,9 +20,8 @@ from gslb.config.compile.balancer import compile_routes
 from gslb.config.compile.plan import all_edges
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection
-from gslb.config.schema.routes import RouteSection, access_rule
-from gslb.config.schema.service_routes import NoRoute, ServiceRoute
-from gslb.config.validate.route_hosts import RouteIndex
+from gslb.config.schema.routes import access_rule
+from gslb.config.schema.service_routes import ServiceRoute
 from gslb.http.request import Request
 from gslb.model import UNIX, Balancer, Plan, Region, Route, Service
 from gslb.model.listeners import ALL_NETWORKS
@@ -159,11 +158,12 @@ class RouteTable:
             yield route
 
 
-def routes_of_service(index: RouteIndex, name: str) -> list[RouteSection]:
-    """Return the written routes for a service. If it has its own, those of the region don't count."""
-    routes = index.serving(name)
-    own = (one for one in routes if isinstance(one, ServiceRoute) and one.service == name)
-    return [one for one in own if not isinstance(one, NoRoute)] or routes
+def route_tables(config: Config, plan: Plan) -> dict[str, RouteTable]:
+    """Return the table of each region that has a balancer."""
+    return {
+        name: RouteTable(balancer, plan.regions[name], plan.services)
+        for name, balancer in config.balancers.items()
+    }
 
 
 def _note_buffering(config: Config, tables: Mapping[str, RouteTable], host: str) -> Iterator[str]:

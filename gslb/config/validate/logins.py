@@ -19,7 +19,7 @@ from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection
-from gslb.config.validate.access_notes import RouteTable
+from gslb.config.validate.access_notes import RouteTable, route_tables
 from gslb.config.validate.reachability import passes_routes
 from gslb.config.validate.zones import path_of
 from gslb.health.checks.grpc import GrpcCheck
@@ -38,10 +38,7 @@ def check_logins(
     if not any(one.access.auth for each in config.balancers.values() for one in each.routes):
         return
     plan = compile_plan(config)
-    tables = {
-        name: RouteTable(balancer, plan.regions[name], plan.services)
-        for name, balancer in config.balancers.items()
-    }
+    tables = route_tables(config, plan)
     for name in config.services:
         _check_service(main, config, plan, tables, name)
     for routes in main.route_lists:

@@ -22,7 +22,6 @@ from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection
 from gslb.config.schema.service_routes import ServiceRoute
 from gslb.config.schema.services import ServiceSection
-from gslb.config.validate.access_notes import routes_of_service
 from gslb.config.validate.route_hosts import RouteIndex
 from gslb.config.validate.urls import has_front_door
 from gslb.config.validate.zones import path_of
@@ -243,7 +242,7 @@ def _check_service(
 
     if service.check is not None and (
         conflict := _check_conflict(cluster, name, region, has_keys=has_keys)
-        or _route_conflict(service.check, routes_of_service(index, name), region)
+        or _route_conflict(service.check, index.of_service(name), region)
     ):
         document.add_at(
             (*path, "check"),

@@ -8,6 +8,7 @@ from collections.abc import Set as AbstractSet
 from gslb.config.files.zone_names import hosts_matching
 from gslb.config.schema.config import Config
 from gslb.config.schema.routes import RouteSection
+from gslb.config.schema.service_routes import NoRoute, ServiceRoute
 
 
 def serves(hosts: AbstractSet[str], name: str | None) -> bool:
@@ -38,6 +39,12 @@ class RouteIndex:
     def serving(self, name: str) -> list[RouteSection]:
         """Return the routes whose hosts match a name, in order."""
         return [self.routes[position] for position in self.positions(name)]
+
+    def of_service(self, name: str) -> list[RouteSection]:
+        """Like `serving`, but if the service has its own routes, those of the region don't count."""
+        routes = self.serving(name)
+        own = (one for one in routes if isinstance(one, ServiceRoute) and one.service == name)
+        return [one for one in own if not isinstance(one, NoRoute)] or routes
 
 
 def route_indexes(config: Config) -> dict[str, RouteIndex]:

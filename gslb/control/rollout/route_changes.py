@@ -21,7 +21,6 @@ from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection
 from gslb.config.schema.routes import access_rule
-from gslb.config.validate.access_notes import routes_of_service
 from gslb.config.validate.route_hosts import RouteIndex, route_indexes
 from gslb.control.rollout.models import RegionChanges
 from gslb.model import AccessPolicy, Route
@@ -176,7 +175,7 @@ def _access_rules(
     yield from (f"`balancer.{key}`" for key in for_all.restrictions)
     if any(one.is_https and one.requires_client_certificate for one in balancer.listen):
         yield "a listener that requires client certificates"
-    for route in routes_of_service(indexes[region], service):
+    for route in indexes[region].of_service(service):
         rules = [f"`{key}`" for key in route.access.restrictions]
         if route.respond and route.respond.status >= HTTPStatus.BAD_REQUEST:
             rules.append("a refusal")

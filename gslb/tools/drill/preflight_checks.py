@@ -15,7 +15,7 @@ from gslb.common.text import some_names
 from gslb.config.compile.shared_hosts import regions_by_address
 from gslb.config.schema.alerts import traits_of
 from gslb.config.schema.config import Config
-from gslb.config.validate.access_notes import RouteTable
+from gslb.config.validate.access_notes import RouteTable, route_tables
 from gslb.config.validate.route_differences import route_differences
 from gslb.control.overrides.preview_responses import OverridePreview
 from gslb.control.preflight.models import ServiceTakeover, TakeoverFacts, ZoneServers
@@ -258,10 +258,7 @@ class PreflightChecks:
 
     @cached_property
     def _tables(self) -> dict[str, RouteTable]:
-        return {
-            name: RouteTable(balancer, self._plan.regions[name], self._plan.services)
-            for name, balancer in self._config.balancers.items()
-        }
+        return route_tables(self._config, self._plan)
 
     def routes(self) -> Outcomes:
         tables = self._tables
