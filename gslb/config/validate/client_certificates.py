@@ -5,12 +5,13 @@ Only ``gslb check`` and ``gslb plan`` report this.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from gslb.config.files.source import Source
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection
+from gslb.config.validate.routes import Report, route_reporter
 from gslb.model import Listener
 
 
@@ -28,34 +29,29 @@ def check_client_certificates(regions: Sequence[Source[RegionFile]]) -> None:
             document.add_at(("balancer", "listen"), bypass, remedy)
 
         for written in source.route_lists:
-            # The routes of a service are in another file than the listeners.
-            where = f"in {source.region}, " if written.service else ""
+            report = route_reporter(written, source.region)
             for index, route in enumerate(written.routes):
-                for key, message, remedy in _route_problems(route, balancer):
-                    written.document.add_at(
-                        (*written.path_of(index), *key), where + message, remedy
-                    )
+                _check_route(report, written.path_of(index), route, balancer)
 
 
-def _route_problems(
-    route: RouteSection, balancer: BalancerSection
-) -> Iterator[tuple[KeyPath, str, str]]:
-    """Yield the key in the route, the message and the remedy of each problem."""
+def _check_route(
+    report: Report, path: KeyPath, route: RouteSection, balancer: BalancerSection
+) -> None:
     listeners = balancer.http_listeners(route.match.listener)
     if route.client_certificate is None and (bypass := _bypass(listeners)):
         remedy = "write client_certificate: required in this route, or optional if it is public"
-        yield (), bypass, remedy
+        report(path, bypass, remedy)
     if not route.requires_certificate:
         return
 
     authorities = {listener.client_ca for listener in listeners if listener.client_ca}
     if not authorities:
         message = "all clients would get 403: no listener of this route asks for a certificate"
-        yield ("client_certificate",), message, "add client_ca to a listener's tls"
+        report((*path, "client_certificate"), message, "add client_ca to a listener's tls")
     elif len(authorities) > 1 and not route.match.listener:
         message = "the listeners differ in client_ca, and this route accepts the clients of all"
         remedy = "give the listeners that may serve it a `name`, and write that in match.listener"
-        yield ("client_certificate",), message, remedy
+        report((*path, "client_certificate"), message, remedy)
 
 
 def _bypass(listeners: Sequence[Listener]) -> str | None:

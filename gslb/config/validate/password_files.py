@@ -20,7 +20,7 @@ def check_password_files(regions: Sequence[Source[RegionFile]], checks: KeyCheck
     Only commands check this. If it kept a node from starting, all other routes would fail, too, or the
     node would fall back to a revision without the login. So a node admits nobody, and raises an alert.
     """
-    if not checks.files or checks.now is None:
+    if checks.now is None:
         return
     places = {
         settings.auth.basic.file: (routes.document, (*path, "auth", "basic", "file"))

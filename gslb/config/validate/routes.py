@@ -18,7 +18,7 @@ from gslb.config.schema.region import ROUTES_MAX, BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection, RouteSettings, access_rule
 from gslb.model import UNLIMITED_BYTES, AccessRule, Buffering, Condition
 
-_Report = Callable[[KeyPath, str, Remedy], None]
+Report = Callable[[KeyPath, str, Remedy], None]
 _Key = tuple[str, str, Condition | None]  # a host, a path or pattern, and one condition
 
 
@@ -40,7 +40,7 @@ def check_routes(source: Source[RegionFile], aliases: Mapping[str, str]) -> None
     _check_access_rule(source.document, ("balancer",), access_rule(balancer.allow, balancer.deny))
 
     for written in source.route_lists:
-        report = _reporter(written, source.region)
+        report = route_reporter(written, source.region)
         for path, part in written.as_written():
             _check_names(report, path, part, source)
             _check_other_pools(report, path, part, balancer, tcp_pools)
@@ -63,14 +63,14 @@ def check_route_list(written: RouteList, aliases: Mapping[str, str]) -> None:
     _check_reachability(written, aliases)
 
 
-def _reporter(written: RouteList, region: str) -> _Report:
+def route_reporter(written: RouteList, region: str) -> Report:
     """Return a function that adds an error. For the route of a service, it names the region."""
     prefix = f"in {region}, " if written.service else ""
     return lambda path, message, remedy: written.document.add_at(path, prefix + message, remedy)
 
 
 def _check_names(
-    report: _Report, path: KeyPath, part: RouteSettings, source: Source[RegionFile]
+    report: Report, path: KeyPath, part: RouteSettings, source: Source[RegionFile]
 ) -> None:
     for key, name in part.pools_named():
         if name not in source.pools:
@@ -83,7 +83,7 @@ def _check_names(
 
 
 def _check_other_pools(
-    report: _Report,
+    report: Report,
     path: KeyPath,
     part: RouteSettings,
     balancer: BalancerSection,
@@ -106,7 +106,7 @@ def _check_other_pools(
 
 
 def _check_listener(
-    report: _Report, path: KeyPath, route: RouteSection, balancer: BalancerSection
+    report: Report, path: KeyPath, route: RouteSection, balancer: BalancerSection
 ) -> None:
     name = route.match.listener
     if name and not balancer.http_listeners(name):
@@ -116,7 +116,7 @@ def _check_listener(
 
 
 def _check_pools_agree(
-    report: _Report, path: KeyPath, route: RouteSection, balancer: BalancerSection
+    report: Report, path: KeyPath, route: RouteSection, balancer: BalancerSection
 ) -> None:
     """Report a route whose pools have different limits. These apply before a pool is chosen."""
     if route.pools is None:
