@@ -11,7 +11,6 @@ from gslb.common.text import one_line
 from gslb.config.files.texts import MAIN_FILE
 from gslb.errors import GslbError
 from gslb.model import Location, Record
-from gslb.model.types import host_name
 from gslb.model.units import format_duration
 from gslb.tools.init.yaml_edit import YamlText
 from gslb.tools.migration.configured_zone import ConfiguredZone
@@ -116,7 +115,8 @@ def config_files(
 def _with_missing_keys(main: str, section: str, name: str, keys: Mapping[str, object]) -> str:
     """Add to a zone or a service in gslb.yaml those keys that it doesn't have."""
     text = YamlText(MAIN_FILE, main)
-    path = [section, next(key for key in text.names(section) if host_name(key) == name)]
+    spellings = {key.lower().removesuffix("."): key for key in text.names(section)}
+    path = [section, spellings[name]]
     written = text.names(*path)
     for key, value in keys.items():
         if key not in written:

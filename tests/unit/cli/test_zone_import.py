@@ -180,6 +180,12 @@ def test_a_configured_service_gets_the_primary_of_the_export(folder):
     assert [folder.answer(name, "Berlin") for name in (ZONE, WWW)] == [ASHBURN, ASHBURN]
 
 
+def test_a_configured_wildcard_service_is_steered_too(folder):
+    folder.main.replace_text(f"  {WWW}:", f'  "*.{ZONE}":')
+    folder.imports(failover(f"*.{ZONE}", ASHBURN, FRANKFURT))
+    assert "failover" in str(folder.main.get(f"services/*.{ZONE}/steering"))
+
+
 def test_two_sites_that_are_each_the_standby_of_the_other(folder):
     folder.imports(
         [
