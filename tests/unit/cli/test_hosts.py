@@ -369,9 +369,9 @@ def test_install_adds_a_user_or_a_password_only_by_name(tmp_path, monkeypatch):
 
     # Nodes that aren't running get the configuration, too.
     route = {"match": {"path": "/admin"}, "pool": "web", "auth": {"basic": {"file": "htpasswd"}}}
-    ConfigFile(folder / "oslo.yaml").update(
-        "balancer", routes=[route, {"pool": "web", "auth": "none"}]
-    )
+    is_open = {"pool": "web", "auth": "none"}
+    ConfigFile(folder / "oslo.yaml").update("balancer", routes=[route, is_open])
+    ConfigFile(folder / "gslb.yaml").set("services/app.example.com/http/routes", [is_open])
     with pytest.raises(GslbError, match=r"--accept trust/user/ada,trust/user/bob,trust/user/eve$"):
         installation.refuse_new_credentials(folder, installation.read_folder(folder), ())
 

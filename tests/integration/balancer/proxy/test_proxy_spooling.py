@@ -511,11 +511,13 @@ async def test_only_what_is_not_in_the_page_cache_is_read_by_a_thread(
     cache, start, backend, connect, jobs, monkeypatch
 ):
     def preadv(descriptor, buffers, offset, flags):
-        assert flags == os.RWF_NOWAIT
+        assert flags == no_wait
         if cache in ("none", "unsupported"):
             raise OSError(errno.EAGAIN if cache == "none" else errno.EOPNOTSUPP, "")
         return real_preadv(descriptor, [memoryview(buffers[0])[: sizes[cache]]], offset)
 
+    no_wait = getattr(os, "RWF_NOWAIT", 8)  # a Python that is built for an old glibc lacks it
+    monkeypatch.setattr(spool, "_NOWAIT", no_wait)
     real_preadv = os.preadv
     sizes = {"whole": spool.BLOCK_BYTES, "part": 4096}
     monkeypatch.setattr(os, "preadv", preadv)
