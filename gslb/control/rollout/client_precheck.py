@@ -23,6 +23,7 @@ from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import large_changes, with_saved_databases
 from gslb.control.plans.recent_networks import saved_clients
 from gslb.control.rollout.route_changes import lost_routes, weaker_access
+from gslb.control.rollout.unused_routes import unused_routes
 from gslb.edge.dns.aliases import unproven_aliases, unproven_services
 from gslb.model import Plan
 from gslb.model.findings import ConfigFinding
@@ -41,6 +42,7 @@ async def client_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
         return [
             *large_changes(plans.plan, config, recent),
             *lost_routes(plans.config, config),
+            *unused_routes(plans.config, config),
             *weaker_access(plans.config, config),
             *_lost_certificates(plans, config, draft),
             *lost_claims(old, new, saved_claims(plans.state_directory)),
