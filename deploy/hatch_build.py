@@ -1,7 +1,7 @@
 """Compiles the optional C module of the DNS server, and writes the page for PyPI, while gslb is built.
 
 Without a compiler or Python's headers, the result is a pure Python package, which works the same.
-`CC=false` forces that. The module uses the stable ABI, so one wheel serves Python 3.11 and newer.
+`CC=false` forces that. The module uses the stable ABI, so one wheel serves Python 3.15 and newer.
 """
 
 import hashlib
@@ -58,7 +58,7 @@ class SpeedupsHook(BuildHookInterface):
             platform = sysconfig.get_platform().replace("-", "_").replace(".", "_")
             build_data["force_include"][str(binary)] = BINARY
             build_data["pure_python"] = False
-            build_data["tag"] = f"cp311-abi3-{platform}"
+            build_data["tag"] = f"cp315-abi3-{platform}"
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
         self._folder.cleanup()

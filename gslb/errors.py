@@ -4,8 +4,6 @@ They carry everything that is needed to respond, so the code that handles them o
 them. This module imports nothing from gslb, and any module may import it.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """The command line: ``python -m data.geoip``."""
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

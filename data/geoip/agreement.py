@@ -4,8 +4,6 @@ The main figure concerns where clients are sent: how often the database and the 
 nearest region. Networks without a location in the source are excluded.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ is merged into a nearby heavier one in the same country, and in the same subdivi
 kept. Suburbs thus become part of their city, cities keep their coordinates, and borders remain.
 """
 
-from __future__ import annotations
-
 import csv
 import math
 from collections.abc import Mapping

@@ -7,21 +7,18 @@ and every reader supports it. The same tree and records always produce the same 
 Format: the MaxMind DB File Format Specification, version 2.0.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
-from typing import Union
 
 from gslb.errors import GeoError
 
 # A leaf is an index into the records, or ABSENT. A branch is the pair of subtrees for the bits 0
 # and 1.
-Tree = Union[int, tuple["Tree", "Tree"]]  # noqa: UP007 - no | in a recursive alias before 3.12
+type Tree = int | tuple[Tree, Tree]
 ABSENT = -1
-Value = str | float | int | Mapping[str, "Value"] | Sequence["Value"]
+type Value = str | float | int | Mapping[str, Value] | Sequence[Value]
 
 _METADATA_START = b"\xab\xcd\xefMaxMind.com"
 # The format requires 16 zero bytes between the search tree and the data section.

@@ -6,8 +6,6 @@ prune.py) is doubled until the file fits, and the last step is then refined. Eac
 from the trees of the last price that was too low, so the attempts get faster.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import time

@@ -9,8 +9,6 @@ the tree for a lower one, so a search for the right price can start from any tre
 A wrong country costs an additional `border_km`. Infinity preserves every border of the source.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 

@@ -5,8 +5,6 @@ GeoIP2 City, or the flat schema of `@ip-location-db` (`country_code`, `state1`, 
 `longitude`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple

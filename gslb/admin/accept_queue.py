@@ -5,8 +5,6 @@ connections waited in the kernel's accept queue, a burst from one client would d
 overflow that queue. They are therefore accepted immediately, and wait here.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

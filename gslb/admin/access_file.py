@@ -5,8 +5,6 @@ operator's token. The token is sent only to a node with that certificate, so no 
 authority is needed.
 """
 
-from __future__ import annotations
-
 import datetime as dt
 import json
 import os

@@ -6,8 +6,6 @@ A request counts against a limit only once it is complete and authorized. Each i
 limits, so that no client can lock out another operator or the monitoring.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time
@@ -308,7 +306,7 @@ async def _read_body(request: web.Request, timeout_s: float | None = None) -> by
         raise web.HTTPRequestTimeout(
             reason=f"the body was not complete after {timeout_s:g} s"
         ) from None
-    except (OSError, web.RequestPayloadError, HttpProcessingError):
+    except OSError, web.RequestPayloadError, HttpProcessingError:
         raise web.HTTPBadRequest(reason="the body is malformed or incomplete") from None
 
 

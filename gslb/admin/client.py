@@ -4,8 +4,6 @@ Requests to a node on this host are sent over its Unix socket, if this user may 
 need no token, and don't share their limits with the host's other accounts.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket
@@ -16,7 +14,7 @@ from contextlib import closing, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import ValidationError
 
@@ -37,9 +35,6 @@ from gslb.common.json_documents import JsonObject, from_json
 from gslb.errors import GslbError
 from gslb.http.tls.outbound import tls_context
 from gslb.model import UNIX
-
-T = TypeVar("T")
-Url = TypeVar("Url", bound=AdminUrl)
 
 TIMEOUT_S = 5.0
 RESPONSE_MAX_BYTES = 64 << 20
@@ -87,7 +82,7 @@ class InvalidResponse(RequestFailed):
     """A response doesn't have the expected type, for example because the node is much older."""
 
 
-def named(node: Url, *, as_json: bool) -> dict[str, Url]:
+def named[Url: AdminUrl](node: Url, *, as_json: bool) -> dict[str, Url]:
     """Return `{name: url}` for the node whose admin URL is `node`.
 
     If the node doesn't report its name, the key is the URL, and the next request will show the
@@ -100,7 +95,7 @@ def named(node: Url, *, as_json: bool) -> dict[str, Url]:
     return {str(node): node}
 
 
-def request(node: AdminUrl, path: str, response_type: type[T], **options: Any) -> T:
+def request[T](node: AdminUrl, path: str, response_type: type[T], **options: Any) -> T:
     """Send a request to a node, and return its validated response.
 
     The other arguments and the errors are as for `request_json` and `parse`.
@@ -108,7 +103,7 @@ def request(node: AdminUrl, path: str, response_type: type[T], **options: Any) -
     return parse(response_type, request_json(node, path, **options), node)
 
 
-def parse(response_type: type[T], document: JsonObject, node: AdminUrl) -> T:
+def parse[T](response_type: type[T], document: JsonObject, node: AdminUrl) -> T:
     """Validate the response of a node, or one section of its `/status`.
 
     Raises:
@@ -313,7 +308,7 @@ def _connect_unix(connection: HTTPConnection, *, secure: bool) -> socket.socket 
     try:
         connection.request("GET", "/version")
         version = _parse_json(_read_body(connection.getresponse()), "/version")
-    except (GslbError, OSError, HTTPException):
+    except GslbError, OSError, HTTPException:
         if secure:
             return None
         raise

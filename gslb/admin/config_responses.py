@@ -1,7 +1,5 @@
 """The responses from which commands learn the active configuration of a node."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Annotated

@@ -1,7 +1,5 @@
 """Lists the nodes of a configuration with their admin URLs."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from gslb.admin.config_responses import NodeAddress, admin_url

@@ -5,8 +5,6 @@ every change, a click needs an operator's token and must come from the dashboard
 website can trigger it (operators.py).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

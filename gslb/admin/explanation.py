@@ -1,7 +1,5 @@
 """The response of `GET /explain`, and its error."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated

@@ -3,14 +3,12 @@
 Their annotations also describe the requests and responses in the OpenAPI document.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from inspect import isawaitable
-from typing import Generic, TypeVar, get_args, get_origin, get_type_hints
+from typing import get_args, get_origin, get_type_hints
 
 from aiohttp import web
 from multidict import istr
@@ -21,8 +19,6 @@ from gslb.admin.request_schema import ChangeQuery, read, read_query
 from gslb.common import json_documents
 from gslb.model.keys import StrictModel
 
-M = TypeVar("M", bound=StrictModel)
-T = TypeVar("T")
 IDENTITY = web.RequestKey("identity", Identity)
 # Repeats the permission check, because a token can be revoked during a long request.
 STILL_ALLOWED: web.RequestKey[Callable[[], bool]] = web.RequestKey("still_allowed")
@@ -42,7 +38,7 @@ def respond(
 
 
 @dataclass(frozen=True, slots=True)
-class Reply(Generic[T]):
+class Reply[T]:
     """The result of a handler that sets the status of its response."""
 
     body: T
@@ -79,7 +75,7 @@ async def _socket_user(request: web.Request) -> str:
     return await asyncio.to_thread(unix_socket.user_name, unix_socket.peer_uid(peer))
 
 
-async def _with_author(model: M, request: web.Request) -> M:
+async def _with_author[M: StrictModel](model: M, request: web.Request) -> M:
     """Replace the claimed author with the verified one, if the model has that field."""
     claimed = getattr(model, "author", None)
     if claimed is None:

@@ -1,7 +1,5 @@
 """Generates the OpenAPI 3.1 document from the types that the admin API's handlers use."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterable, Iterator, Mapping

@@ -13,8 +13,6 @@ A request that came through a proxy doesn't count as local. gslb's own proxy nev
 admin address that it knows (balancer/own_address.py).
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The responses of `POST /reload`, `/rollback` and `/restart`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Annotated

@@ -4,9 +4,7 @@ The OpenAPI document is generated from these models. Most request bodies are def
 control/balancing/servers/models.py and control/overrides/models.py.
 """
 
-from __future__ import annotations
-
-from typing import Annotated, Literal, TypeAlias, TypeVar
+from typing import Annotated, Literal
 
 from annotated_types import Ge, Le, MaxLen, MinLen
 from multidict import MultiMapping
@@ -19,12 +17,11 @@ NAME_MAX_CHARACTERS = 256
 SERVERS_SHOWN = 200
 SERVERS_SHOWN_MAX = 5000
 
-M = TypeVar("M", bound=StrictModel)
-YesNo: TypeAlias = Literal["yes", "no"]
-Name: TypeAlias = Annotated[str, MinLen(1), MaxLen(NAME_MAX_CHARACTERS)]
+YesNo = Literal["yes", "no"]
+Name = Annotated[str, MinLen(1), MaxLen(NAME_MAX_CHARACTERS)]
 
 
-def read(model: type[M], body: bytes) -> M:
+def read[M: StrictModel](model: type[M], body: bytes) -> M:
     """Parse and validate a JSON body.
 
     Raises:
@@ -37,7 +34,7 @@ def read(model: type[M], body: bytes) -> M:
         raise ChangeRefused(f"{field}: {message}" if field else message, 400, field) from None
 
 
-def read_query(model: type[M], query: MultiMapping[str]) -> M:
+def read_query[M: StrictModel](model: type[M], query: MultiMapping[str]) -> M:
     """Validate a query string.
 
     Unknown and repeated parameters are errors too: `?dryrun=yes` must not apply a change.

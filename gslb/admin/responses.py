@@ -1,7 +1,5 @@
 """The responses of the endpoints that belong to no feature, and the response for all errors."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Annotated, Self

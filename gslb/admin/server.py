@@ -13,8 +13,6 @@ With TLS, clients on this host may still use plain HTTP, so that `gslb` commands
 need no certificate. The first byte of a connection identifies its protocol.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -1,7 +1,5 @@
 """Serves the static files in `dashboard/`. They are public; the data comes from the API."""
 
-from __future__ import annotations
-
 from functools import cache
 from importlib.resources import files
 

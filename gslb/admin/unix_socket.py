@@ -7,8 +7,6 @@ node's address. A client therefore sends commands only to a process of root or o
 to a socket in a directory that only root can create.
 """
 
-from __future__ import annotations
-
 import grp
 import os
 import pwd
@@ -87,7 +85,7 @@ def local_path(socket_info: object) -> Path | None:
         path = Path(described.path).resolve()
         if path.name.startswith(ADMIN_SOCKET_PREFIX) and _file_mark(str(path)) == described.mark:
             return path
-    except (OSError, RuntimeError, ValueError):  # this includes a node that has no socket
+    except OSError, RuntimeError, ValueError:  # this includes a node that has no socket
         pass
     return None
 

@@ -19,16 +19,12 @@ Requests wait while a worker applies a change. So this module loops only over th
 are out of use, and removes them from a copy of the pool's index.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
-from typing import TypeVar
 
 from gslb.model import BreakerPhase, BreakerState, Pool, Server, ServerFlags, ServerKey, State
 
-T = TypeVar("T")
 _IN_USE = (State.UP, State.UNKNOWN)
 OPEN_PHASES = (BreakerPhase.OPEN, BreakerPhase.HALF_OPEN)
 
@@ -176,7 +172,7 @@ def fail_open_by_pool(flags: Mapping[str, ServerFlags]) -> dict[str, set[str]]:
     return pools
 
 
-def of_pool(pool: str, keyed: Mapping[str, T]) -> dict[str, T]:
+def of_pool[T](pool: str, keyed: Mapping[str, T]) -> dict[str, T]:
     """Return the entries of a Status that belong to one pool, by server id.
 
     This reads all entries, so a loop over the pools uses `by_pool`.
@@ -186,7 +182,7 @@ def of_pool(pool: str, keyed: Mapping[str, T]) -> dict[str, T]:
     return {key[size:]: value for key, value in keyed.items() if key.startswith(prefix)}
 
 
-def by_pool(keyed: Mapping[str, T]) -> defaultdict[str, dict[str, T]]:
+def by_pool[T](keyed: Mapping[str, T]) -> defaultdict[str, dict[str, T]]:
     """Return `of_pool` for every pool, in one pass."""
     pools: defaultdict[str, dict[str, T]] = defaultdict(dict)
     for key, value in keyed.items():

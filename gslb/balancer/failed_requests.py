@@ -3,8 +3,6 @@
 Each worker fills a `FailureTable`, and sends its contents to the control process once a second.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from typing import NamedTuple

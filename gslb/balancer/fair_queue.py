@@ -11,12 +11,10 @@ have the newest. So a request jumps the line only if its client hasn't just been
 no such request, clients take turns as usual, but each with its newest one.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 JUST_SERVED_US = 1_000_000
 
@@ -37,17 +35,14 @@ class LineEntry(Protocol):
     def request(self) -> object: ...
 
 
-E = TypeVar("E", bound=LineEntry)
-
-
-class NextEntry(NamedTuple, Generic[E]):
+class NextEntry[E: LineEntry](NamedTuple):
     """The next request of a line. Among several lines or workers, the lowest rank goes first."""
 
     rank: int
     entry: E
 
 
-class FairLine(Generic[E]):
+class FairLine[E: LineEntry]:
     """Orders the requests that wait for the same thing.
 
     Args:
@@ -146,7 +141,7 @@ class FairLine(Generic[E]):
         return None
 
 
-class Occupancy(Generic[E]):
+class Occupancy[E: LineEntry]:
     """Counts the entries of each client. All methods take constant time.
 
     Attributes:

@@ -17,8 +17,6 @@ All figures are percentages of a server's limit. A pool has one for its typical 
 the few that differ, such as a slow one. So neither reports nor workers' updates grow with the pool.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import median

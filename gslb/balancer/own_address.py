@@ -5,8 +5,6 @@ listeners would loop. So servers with such an address are left out of the Plan. 
 host name is known only when a worker connects to it, so `is_reached` checks the connection.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace

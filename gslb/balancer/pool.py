@@ -13,8 +13,6 @@ well. The algorithm's picker knows b, c and d, and is told to skip b and c. So t
 If it fails there, the retry goes to c, because a suspect is better than no server.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
@@ -44,7 +42,6 @@ from gslb.model import (
     State,
 )
 
-_DOWN = State.DOWN  # in Python 3.11, looking up a member of an enum takes as long as a call
 _NOT_READY = (State.DOWN, State.UNKNOWN)
 _IN_USE = (State.UP, State.UNKNOWN)
 
@@ -264,7 +261,7 @@ class PoolState:
         self._states = states
         self._breakers = own_breakers
         self._servers_by_id = self._configured | with_epochs
-        self._down = {name for name, state in states.items() if state is _DOWN}
+        self._down = {name for name, state in states.items() if state is State.DOWN}
 
         # Find the servers that only a breaker keeps out. They keep their sessions,
         # but the requests go to other servers for now.
@@ -537,7 +534,7 @@ class PoolState:
     def session_server(self, server_id: str) -> Server | None:
         """Return the server unless it is down. As in HAProxy, a draining one keeps its sessions."""
         server = self._servers_by_id.get(server_id)
-        if server is None or self._states.get(server_id) is not _DOWN:
+        if server is None or self._states.get(server_id) is not State.DOWN:
             return server
         is_last_resort = self._eligible.fails_open and server_id in self._fail_open
         return server if is_last_resort and not self.hides_servers else None

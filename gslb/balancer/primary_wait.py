@@ -8,8 +8,6 @@ A primary stops some seconds before its check notices. A request that can't conn
 is tried again a few times, so that it is still there when the wait begins.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from gslb.balancer.routing.pool_services import PoolServices

@@ -10,8 +10,6 @@ without having cost any work. A request that is still there after 6 s has a more
 goes first. So those who give up quickly, on purpose or not, can't starve the others.
 """
 
-from __future__ import annotations
-
 import math
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ overloaded, even 20 % make things worse. So this budget follows the results, lik
 throttling (gRFC A6): retries go on while four of five succeed, and otherwise nearly stop.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Hashable, Iterable
 

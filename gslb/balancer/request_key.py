@@ -4,8 +4,6 @@ The configuration writes it as `client_ip`, `host`, `path`, `header:NAME`, `cook
 `query:NAME`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ The proxy creates a RetryState when the first try of a request fails. All tries 
 It describes each failure as a `FailedTry`, and `RetryState.next_steps` decides what follows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from enum import Enum, auto
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The region's self-report: whether it has servers, by the same rules as for requests."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping
 from dataclasses import replace

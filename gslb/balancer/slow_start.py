@@ -9,8 +9,6 @@ it nearly every request, because it is idle, or none, because its weight is smal
 its share is the same with every algorithm.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Mapping
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """``gslb alerts`` and its subcommands, which are sent to every node on this host."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Helpers for commands that query nodes: sending requests, printing, and exit codes."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import socket
@@ -9,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from queue import Empty, SimpleQueue
 from threading import Thread
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 from urllib.parse import urlsplit
 
 from gslb.admin import client
@@ -20,8 +18,6 @@ from gslb.common import json_documents
 from gslb.common.json_documents import JsonObject
 from gslb.errors import GslbError
 from gslb.model import UNIX
-
-T = TypeVar("T")
 
 EXIT_OK = 0
 EXIT_FAILURE = 1  # a negative result: an alert is firing, no node is running, something differs
@@ -50,7 +46,7 @@ class Failure:
 
 
 @dataclass(slots=True)
-class Responses(Generic[T]):
+class Responses[T]:
     """The outcome of one request to several nodes, by node name.
 
     Attributes:
@@ -89,7 +85,7 @@ class Responses(Generic[T]):
         show(self.documents, lambda _: print_text(self), as_json=as_json)
 
 
-def request_all(
+def request_all[T](
     urls: Mapping[str, AdminUrl],
     path: str,
     response_type: type[T],
@@ -120,7 +116,9 @@ def request_all(
     return responses
 
 
-def request_first(urls: Mapping[str, AdminUrl], path: str, response_type: type[T]) -> Responses[T]:
+def request_first[T](
+    urls: Mapping[str, AdminUrl], path: str, response_type: type[T]
+) -> Responses[T]:
     """Send a request to nodes until one responds, starting with those on this host.
 
     While there is no response, another node is tried every `HEDGE_S` seconds.
@@ -150,7 +148,9 @@ def request_first(urls: Mapping[str, AdminUrl], path: str, response_type: type[T
     return responses
 
 
-def request_any(urls: Iterable[AdminUrl], path: str, response_type: type[T], **options: Any) -> T:
+def request_any[T](
+    urls: Iterable[AdminUrl], path: str, response_type: type[T], **options: Any
+) -> T:
     """Send a request that is expensive, or changes something, to the first node that responds.
 
     Raises:
@@ -181,7 +181,7 @@ def is_local(url: AdminUrl) -> bool:
     return True
 
 
-def show(answer: T, print_text: Callable[[T], object], *, as_json: bool) -> None:
+def show[T](answer: T, print_text: Callable[[T], object], *, as_json: bool) -> None:
     """Print a response as JSON, or as text by calling ``print_text`` with it."""
     if as_json:
         verbatim(json_documents.dumps(answer, indent=2))

@@ -1,7 +1,5 @@
 """``gslb apply`` and ``gslb rollback``: change the configuration of a whole cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

@@ -1,11 +1,8 @@
 """``gslb certificates`` and its subcommands, for listeners with `certificates: auto`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 import click
 
@@ -23,8 +20,6 @@ from gslb.control.certificates.acme.models import (
     RenewalResponse,
 )
 from gslb.model.units import rough_duration
-
-T = TypeVar("T")
 
 CA_TIMEOUT_S = 60.0  # the edge may wait for the CA
 
@@ -143,7 +138,7 @@ def request_renewal(
     return post_to_edge(edge_urls(directory, node), "/certificates/renew", RenewalResponse, body)
 
 
-def post_to_edge(
+def post_to_edge[T](
     urls: Sequence[AdminUrl], path: str, response_type: type[T], body: Mapping[str, object]
 ) -> T:
     """Send a change to the first edge that responds. Raises GslbError."""

@@ -1,7 +1,5 @@
 """``gslb check``: validates the configuration files, certificates and keys."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The results of ``gslb check``. With ``--json``, their fields are the keys of its output."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Self

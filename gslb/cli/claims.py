@@ -1,7 +1,5 @@
 """``gslb zone claims``, for services with `from: kubernetes`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

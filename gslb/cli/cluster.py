@@ -9,8 +9,6 @@ The first of these applies:
 Files only help to find a running node, because they may be older or newer than what it uses.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

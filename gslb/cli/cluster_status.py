@@ -1,7 +1,5 @@
 """``gslb status`` for the whole cluster: asks a node, and prints its screen once or repeatedly."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Mapping

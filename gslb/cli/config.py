@@ -1,7 +1,5 @@
 """``gslb config``: prints the active configuration, like ``nginx -T``."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``gslb zone delegation``: prints and verifies the records that the parent zone needs."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import itertools

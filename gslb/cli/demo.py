@@ -1,7 +1,5 @@
 """``gslb demo``: runs a cluster on this host."""
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import os

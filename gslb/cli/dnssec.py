@@ -1,7 +1,5 @@
 """``gslb dnssec``: creates the keys of a zone, and takes the steps that replace or remove them."""
 
-from __future__ import annotations
-
 import base64
 import time
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """``gslb drill``: takes a region out of service, and reports what clients see."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path

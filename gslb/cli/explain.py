@@ -1,7 +1,5 @@
 """``gslb explain``: which regions a client gets, and why."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

@@ -1,14 +1,11 @@
 """``gslb history``: a summary of a time range, with its incidents, and then the other events."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from itertools import pairwise
 from pathlib import Path
-from typing import TypeVar
 
 import click
 
@@ -36,8 +33,6 @@ SUMMARY_MAX = 10  # lines in each part of the summary
 STEPS_MAX = 30  # of each incident without --from
 STEP_INDENT = "    "
 DAY_S = 86_400
-
-_Interval = TypeVar("_Interval", Incident, PastOverride)
 
 
 @click.command()
@@ -174,7 +169,7 @@ def _overrides(overrides: Sequence[PastOverride]) -> Iterator[str]:
         yield f"  … and {len(overrides) - SUMMARY_MAX} more"
 
 
-def _worst(intervals: Sequence[_Interval]) -> list[_Interval]:
+def _worst[Interval: (Incident, PastOverride)](intervals: Sequence[Interval]) -> list[Interval]:
     """Return the SUMMARY_MAX worst intervals, oldest first."""
     worst = sorted(intervals, key=_severity, reverse=True)[:SUMMARY_MAX]
     return sorted(worst, key=lambda interval: interval.from_unix_s)

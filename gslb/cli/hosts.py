@@ -1,7 +1,5 @@
 """``gslb hosts``: adds, installs and removes the hosts of a cluster from ``gslb init``."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 from collections.abc import Iterator, Sequence

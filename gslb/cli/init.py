@@ -1,12 +1,10 @@
 """``gslb init``: asks about a new cluster, writes its files, and prints the next steps."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import astuple, dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -41,8 +39,6 @@ from gslb.tools.init.layout import (
     parse_targets,
 )
 from gslb.tools.init.yaml_files import ADMIN_PORT, SPILLOVER_MEANINGS
-
-T = TypeVar("T")
 
 LETS_ENCRYPT_TERMS = "the terms of Let's Encrypt (https://letsencrypt.org/repository/)"
 
@@ -378,7 +374,7 @@ def _ask_for_region(layout: ClusterLayout) -> bool:
     return True
 
 
-def _ask(question: str, parse: Callable[[str], T], default: str | None = None) -> T:
+def _ask[T](question: str, parse: Callable[[str], T], default: str | None = None) -> T:
     """Ask until ``parse`` accepts the answer."""
     while True:
         answer = click.prompt(question, default, show_default=bool(default), err=True)

@@ -1,7 +1,5 @@
 """``gslb install``: starts the services of a host from its folder, or updates their secrets."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Commands that generate secrets: ``gslb generate keys`` for nodes and ``gslb generate token`` for operators."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterable, Mapping

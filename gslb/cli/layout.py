@@ -4,8 +4,6 @@ Lines are broken only at spaces, so names and addresses stay whole, even if they
 may have the colours of `click.style`.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

@@ -4,8 +4,6 @@ The exit code is 0 for success, 1 for a negative result (an alert is firing, no 
 and 2 for invalid arguments or configuration, or an error of the host.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import gc

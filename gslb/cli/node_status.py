@@ -1,7 +1,5 @@
 """The output of ``gslb status --node``: the state of one node, from its `/status`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Self, get_type_hints

@@ -1,7 +1,5 @@
 """Finds nodes by loading the configuration files, which may have errors."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

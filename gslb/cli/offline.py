@@ -1,7 +1,5 @@
 """What ``gslb check`` and ``gslb explain`` do without a node, from the files alone."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -5,8 +5,6 @@ list of new settings is needed. What is left for the command is to explain such 
 stop if an older node won't see the revision until it is confirmed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass

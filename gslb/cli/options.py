@@ -1,21 +1,17 @@
 """Options that several commands share."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TypeVar
 
 import click
 from click.core import ParameterSource
 
 DIRECTORY = click.Path(file_okay=False, path_type=Path)
 FILE = click.Path(dir_okay=False, path_type=Path)
-F = TypeVar("F", bound=Callable[..., int | None])
 
 
 @contextlib.contextmanager
@@ -46,7 +42,7 @@ def exit_on_signals() -> Iterator[None]:
             signal.signal(number, signal.SIG_DFL)
 
 
-def together(*options: Callable[[F], F]) -> Callable[[F], F]:
+def together[F: Callable[..., int | None]](*options: Callable[[F], F]) -> Callable[[F], F]:
     """Combine several options into one decorator. --help lists them in this order."""
 
     def add(command: F) -> F:

@@ -1,7 +1,5 @@
 """``gslb drain``, ``undrain`` and ``override``, which set overrides."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import time
@@ -575,7 +573,7 @@ def _active_drains(urls: Mapping[str, AdminUrl], target: str) -> list[ActiveOver
 def _drain_progress(url: AdminUrl, target: str) -> DrainReport | None:
     try:
         status = client.request_json(url, "/status")
-    except (client.NodeUnreachable, client.NodeRefused):
+    except client.NodeUnreachable, client.NodeRefused:
         return None
     node = NodeId.parse(client.parse(NodeStatus, status, url).node)
     return client.parse(DrainStatus, status, url).drain if matches(target, node.name) else None

@@ -1,7 +1,5 @@
 """``gslb pause``, which lets the requests of a service wait while a command runs."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

@@ -1,7 +1,5 @@
 """``gslb plan``: previews how a new configuration would affect clients."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Prints the result of the checks before a live drill."""
 
-from __future__ import annotations
-
 import click
 
 from gslb.cli.layout import echo

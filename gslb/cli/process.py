@@ -1,7 +1,5 @@
 """Corrects the settings that a process inherits, so that no other code has to allow for them."""
 
-from __future__ import annotations
-
 import io
 import os
 import signal

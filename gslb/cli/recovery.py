@@ -5,8 +5,6 @@ attacker could undo anything else. New secrets and certificates follow only when
 the attacker, who would otherwise get them, too.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace

@@ -3,9 +3,6 @@
 It doesn't use Click's formatter, whose output depends on the width of the terminal.
 """
 
-from __future__ import annotations
-
-import inspect
 from collections.abc import Iterator
 
 import click
@@ -48,8 +45,7 @@ def _describe(context: click.Context) -> Iterator[str]:
     usage = " ".join([context.command_path, *command.collect_usage_pieces(context)])
     yield f"```text\n{usage}\n```"
 
-    # Python removes the indentation of docstrings only since 3.13.
-    yield _escape(inspect.cleandoc(command.help or ""))
+    yield _escape((command.help or "").strip())
 
     options = [param for param in command.params if isinstance(param, click.Option)]
     records = filter(None, (option.get_help_record(context) for option in options))

@@ -1,7 +1,5 @@
 """``gslb reload`` and ``gslb restart``."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

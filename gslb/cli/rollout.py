@@ -1,7 +1,5 @@
 """Talks to the edges for ``gslb apply`` and ``gslb rollback``, and drives a confirmed commit."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import sys
@@ -9,7 +7,7 @@ import time
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any
 
 from gslb.admin import client
 from gslb.admin.access_file import AccessUrl, AdminUrl
@@ -41,8 +39,6 @@ from gslb.errors import GslbError
 from gslb.health.passive.client_errors import SeenTraffic
 from gslb.model.findings import ConfigFinding
 from gslb.model.identifiers import region_of_node
-
-T = TypeVar("T")
 
 POLL_S = 0.5
 RESEND_S = 3.0  # a tenth of TRIAL_DEADLINE_S
@@ -137,7 +133,7 @@ class RolloutSession:
 
     # Requests
 
-    def _request(self, url: str, path: str, response_type: type[T], **options: Any) -> T:
+    def _request[T](self, url: str, path: str, response_type: type[T], **options: Any) -> T:
         node = self._urls[url]
         if isinstance(node, AccessUrl):
             # The first token is also tried last, because the node may have switched meanwhile.
@@ -298,7 +294,7 @@ class RolloutSession:
                     commit = advanced(commit, self.heard, time.monotonic())
                     self._show(commit)
                     commit = self._probe_wave(commit)
-        except (KeyboardInterrupt, SystemExit):
+        except KeyboardInterrupt, SystemExit:
             if commit.step.action == "confirm" and not is_resumed:
                 self.say("It is too late to stop the change. `gslb rollback` undoes an apply.")
                 commit = self.drive(commit, key, packed)

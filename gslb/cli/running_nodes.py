@@ -5,8 +5,6 @@ takes seconds if the configuration is large. But usually a node on this host has
 same files, and knows the result. Its list is used only if the hashes of the files are equal.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path

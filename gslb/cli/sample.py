@@ -1,7 +1,5 @@
 """Explains why a region of the included sample has no servers outside the demo."""
 
-from __future__ import annotations
-
 import shlex
 import socket
 from pathlib import Path

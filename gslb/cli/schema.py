@@ -1,7 +1,5 @@
 """``gslb generate schema``: the JSON Schemas of the configuration files."""
 
-from __future__ import annotations
-
 import json
 
 import click

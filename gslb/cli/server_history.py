@@ -1,7 +1,5 @@
 """``gslb servers --since``: what each server did in a time range."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 If edge-1 has the confirmation of eu-west/a, and edge-2 also knows of eu-west/b, both are needed.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections import defaultdict

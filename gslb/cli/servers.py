@@ -1,7 +1,5 @@
 """``gslb servers`` and its subcommands, which use the admin API of a region's node."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Mapping, Sequence

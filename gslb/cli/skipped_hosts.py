@@ -4,8 +4,6 @@ No single source knows all hosts. Git has no keys, a shared address hides the ho
 a host that is down doesn't report. So the folders in hosts/ are compared with each of them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 

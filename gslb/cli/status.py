@@ -1,7 +1,5 @@
 """``gslb status``: the impact on clients, current problems, and what to do about them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -4,8 +4,6 @@ If it doesn't fit, the longest sections lose rows. The impact on clients and the
 nodes are always shown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field, replace
 from datetime import datetime, tzinfo

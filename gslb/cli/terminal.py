@@ -1,7 +1,5 @@
 """Prints rich's markup and tables through `layout`, and escapes text for markup."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from rich.console import Console  # noqa: TID251 - all others call new_console

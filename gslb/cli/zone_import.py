@@ -1,7 +1,5 @@
 """``gslb zone import``: creates a configuration from the zone of another provider."""
 
-from __future__ import annotations
-
 import ipaddress
 from pathlib import Path
 

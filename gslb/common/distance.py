@@ -4,8 +4,6 @@ The defaults of gslb work up to a round trip of 400 ms, with 3 % of the packets 
 direction. A fixed limit for that case would make nearby sites slow to notice a failure.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 # Limits grow up to this round trip, and assume it until one is measured.

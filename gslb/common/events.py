@@ -6,8 +6,6 @@ and shares all of them with the other nodes (control/status/history/component.py
 changes by comparing states or by parsing logs.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections import deque

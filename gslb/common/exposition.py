@@ -5,8 +5,6 @@ each, and format them all in one call, during which control could decide nothing
 copies the values, which is quick, and then formats that copy in short steps.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

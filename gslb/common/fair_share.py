@@ -5,11 +5,9 @@ carrier NAT. When it is scarce, idle or stalled work is evicted, starting with t
 the most.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 # A client may hold this many times what is still free. Alone, it gets 8/9 of the resource, so there
 # is always room for a small client. These are the dynamic thresholds of switch buffers (Choudhury
@@ -24,8 +22,6 @@ GRACE_S = 1.0  # how long a client may move no data before it is stalled
 CREDIT_MAX_S = 20.0
 # A proxy reads from us only when its own buffers for a slow client have room again.
 PROXY_CREDIT_MAX_S = 300.0
-
-T = TypeVar("T")
 
 
 def exceeds_share(held: int, free: int) -> bool:
@@ -44,7 +40,7 @@ def max_min_shares(demands: Mapping[str, int], capacity: int) -> dict[str, int]:
     return shares
 
 
-class Evictable(NamedTuple, Generic[T]):
+class Evictable[T](NamedTuple):
     """A connection or request that may be closed to free a resource.
 
     Attributes:
@@ -60,7 +56,7 @@ class Evictable(NamedTuple, Generic[T]):
     amount: int = 1
 
 
-def eviction_order(candidates: Iterable[Evictable[T]]) -> list[Evictable[T]]:
+def eviction_order[T](candidates: Iterable[Evictable[T]]) -> list[Evictable[T]]:
     """Return the candidates in the order in which they should be evicted.
 
     The next one is always the oldest candidate of the client that still holds the most.

@@ -1,7 +1,5 @@
 """Detects whether a file was replaced or written since it was last read."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

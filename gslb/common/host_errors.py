@@ -4,8 +4,6 @@ Almost any line can raise one. A traceback would point at code that has no fault
 reported in one line wherever errors end up: in a command, a process or a background task.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 

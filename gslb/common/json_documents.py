@@ -3,19 +3,16 @@
 The responses of the admin API are frozen dataclasses. A field's name is its key in JSON.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import fields, is_dataclass
 from functools import cache
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from pydantic import TypeAdapter
 
-T = TypeVar("T")
 # A JSON object that is only stored, forwarded or printed. Code that reads its keys needs a type.
-JsonObject: TypeAlias = dict[str, Any]
+JsonObject = dict[str, Any]
 
 
 def json_fields(value: Any) -> JsonObject:
@@ -54,7 +51,7 @@ def adapter_of(annotation: Any) -> TypeAdapter[Any]:
     return TypeAdapter(annotation)
 
 
-def from_json(value_type: type[T], document: object) -> T:
+def from_json[T](value_type: type[T], document: object) -> T:
     """Validate a value from `json.loads`. Unknown keys are ignored.
 
     Raises:

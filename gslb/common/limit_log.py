@@ -4,8 +4,6 @@ The log line names the configuration key that raises the limit. Connections that
 first request are reported here, too, because no access log has them.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable

@@ -5,8 +5,6 @@ and the constants for seals, even on a new system. This module therefore always 
 directly. The constants belong to the kernel's interface, and are the same on all architectures.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -8,8 +8,6 @@ A file that was moved away is recreated, so logrotate needs no signal. Several p
 to the same file, since each writes whole lines at once.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

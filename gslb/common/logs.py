@@ -10,8 +10,6 @@ record to the `NodeLog` of the current node, so nodes that share a process don't
 Nothing on a worker's hot path logs. In a node, standard error never blocks: see standard_error.py.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import math

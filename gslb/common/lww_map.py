@@ -10,12 +10,10 @@ snapshot may not even know for how long. With the tombstone, the others refuse i
 correct it, and nobody has to conclude anything from an entry that another node lacks.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import replace
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from gslb.common.json_documents import JsonObject, json_fields
 
@@ -44,9 +42,6 @@ class LwwEntry(Protocol):
         """Return whether it applies. If not, it is a tombstone, which suppresses older entries."""
 
 
-T = TypeVar("T", bound=LwwEntry)
-
-
 class HybridClock:
     """The clock of one node. Each stamp is newer than all that it has issued or received."""
 
@@ -71,7 +66,7 @@ class HybridClock:
         self.last = max(self.last, (at_ms, count, self._node))
 
 
-class LwwMap(Generic[T]):
+class LwwMap[T: LwwEntry]:
     """A map in which the newest write to each key wins, on whichever node it was made.
 
     To write, get a stamp from `tick` and pass the entry to `put`. To synchronize, a node sends its

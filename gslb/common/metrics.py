@@ -4,8 +4,6 @@ The series of a worker's metric are derived from the Plan, by `Metric.each`. Tho
 process are created when they are set.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

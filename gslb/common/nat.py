@@ -6,8 +6,6 @@ its private address, where the router would have delivered the packet. If nothin
 in a container, it tries the public one.
 """
 
-from __future__ import annotations
-
 import socket
 
 from gslb.model.regions import OwnHost, is_private

@@ -5,8 +5,6 @@ asks nginx to reopen its logs, and a node needs only to survive it: each `LogWri
 rotation by itself, also in an old worker that is draining.
 """
 
-from __future__ import annotations
-
 import logging
 import signal
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Each library has its own defaults, and they change between versions. So the libr
 proxy from here. docs/reference/tls.md#outbound-connections has the rules.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 from contextlib import suppress

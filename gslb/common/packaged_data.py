@@ -4,8 +4,6 @@ In a checkout, they are in ``regions/`` and ``data/``. A wheel has them side by 
 ``gslb/_shipped/``, so that ``../data/gslb-geo.mmdb`` in ``gslb.yaml`` works in either.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 _PACKAGE = Path(__file__).resolve().parents[1]

@@ -6,8 +6,6 @@ RE2 supports no back-references or look-around, and a configuration that uses th
 Matching works on bytes, each of which is one character.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache

@@ -11,8 +11,6 @@ never read, and can neither slow down nor break a command.
 Workers and the prober don't ask the registry. They import a class when they unpickle its instance.
 """
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import pickle
@@ -21,14 +19,12 @@ import re
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import redirect_stdout
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from gslb.errors import PluginError, UnknownName
 
 EXTERNAL_NAME = r"^[A-Za-z0-9][A-Za-z0-9_.-]*\.[A-Za-z0-9_-]+$"
 GUIDE = "see docs/howto/plugins.md"
-
-T = TypeVar("T")
 
 
 def is_external(name: str) -> bool:
@@ -46,7 +42,7 @@ def require_methods(instance: object, methods: Iterable[Callable[..., object]]) 
             raise TypeError(f"{own.__qualname__} must not be async")
 
 
-class Registry(Generic[T]):
+class Registry[T]:
     """Maps names to the classes of one kind of plug-in.
 
     Args:

@@ -26,14 +26,12 @@ default. Nothing else is compatible: an unknown member of an enum, or another le
 tuple, makes its entry invalid. So a release must accept a new member before the next one sends it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from inspect import Parameter, signature
 from itertools import islice
-from typing import Annotated, Any, Generic, Literal, TypeVar, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, TypeVar, get_args, get_origin, get_type_hints
 
 from annotated_types import Ge, Le, Len, MaxLen, Predicate
 from pydantic import (
@@ -54,8 +52,6 @@ from gslb.common.text import one_line
 NAME_MAX = 255  # characters
 QUANTITY_MAX = 1e12
 
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 # The nodes that fetch a value: all, the edges, those of the sender's region, or those that ask.
 Readers = Literal["all", "edges", "region", "on_demand"]
 
@@ -64,10 +60,10 @@ Readers = Literal["all", "edges", "region", "on_demand"]
 
 
 @dataclass(frozen=True, slots=True)
-class Validated(Generic[T_co]):
+class Validated[T]:
     """The valid part of a field, and the number of invalid entries that were dropped from it."""
 
-    value: T_co
+    value: T
     dropped: int = 0
 
 
@@ -78,7 +74,7 @@ class _Context:
     dropped: int = 0
 
 
-class ReportType(Generic[T_co]):
+class ReportType[T]:
     """Validates a JSON value from another node against a type, and keeps its valid part.
 
     Args:
@@ -86,17 +82,17 @@ class ReportType(Generic[T_co]):
         default: The result for a value that is null or invalid. It must not be modified.
     """
 
-    def __init__(self, annotation: Any, *, default: T_co) -> None:
+    def __init__(self, annotation: Any, *, default: T) -> None:
         self.annotation = annotation
         self.default = default
         self._default_result = Validated(default)
 
     @cached_property
-    def _adapter(self) -> TypeAdapter[T_co]:
+    def _adapter(self) -> TypeAdapter[T]:
         # Built on first use, so that importing a feature stays cheap.
         return TypeAdapter(self.annotation)
 
-    def validate(self, value: object) -> Validated[T_co]:
+    def validate(self, value: object) -> Validated[T]:
         """Validate a value from `json.loads`. An invalid one counts as one dropped entry."""
         if value is None:
             return self._default_result
@@ -107,12 +103,12 @@ class ReportType(Generic[T_co]):
             return Validated(self._default_result.value, dropped=1)
         return Validated(valid, context.dropped)
 
-    def parse(self, value: object) -> T_co:
+    def parse(self, value: object) -> T:
         """Return the valid part of a value."""
         return self.validate(value).value
 
 
-class ReportField(ReportType[T_co]):
+class ReportField[T](ReportType[T]):
     """A key in the payload of a report, with the type of its value."""
 
     def __init__(
@@ -120,7 +116,7 @@ class ReportField(ReportType[T_co]):
         name: str,
         annotation: Any,
         *,
-        default: T_co,
+        default: T,
         from_any_region: bool = False,
         readers: Readers = "all",
         is_urgent: bool = True,
@@ -131,7 +127,7 @@ class ReportField(ReportType[T_co]):
         self.readers = readers
         self.is_urgent = is_urgent
 
-    def read(self, payload: Mapping[str, object]) -> T_co:
+    def read(self, payload: Mapping[str, object]) -> T:
         """Return the valid part of this field in a payload; the default if it is missing."""
         return self.parse(payload.get(self.name))
 
@@ -139,7 +135,7 @@ class ReportField(ReportType[T_co]):
 DECLARED_FIELDS: dict[str, ReportField[Any]] = {}
 
 
-def declare_field(
+def declare_field[T](
     name: str,
     annotation: Any,
     *,
@@ -251,11 +247,12 @@ def _default_if_invalid(
         raise PydanticUseDefault from None
 
 
+_T = TypeVar("_T")  # `get_type_hints` would not look into a `type` statement
 # A dataclass or a NamedTuple that is sent as an array of its fields, in their order. Use it in state
 # files, too: pydantic's own NamedTuple refuses the additional columns of a later version.
-Row = Annotated[T, _Positional()]
+Row = Annotated[_T, _Positional()]
 # A field of a dataclass that gets its default if it is invalid; the other fields still count.
-OrDefault = Annotated[T, WrapValidator(_default_if_invalid)]
+OrDefault = Annotated[_T, WrapValidator(_default_if_invalid)]
 
 
 # Strings

@@ -1,7 +1,5 @@
 """Reads the field Retry-After in a response of another service (RFC 9110 §10.2.3)."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import UTC
 from email.utils import parsedate_to_datetime

@@ -1,7 +1,5 @@
 """Connects to servers, which may listen on Unix sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

@@ -1,14 +1,9 @@
 """A typed signal, for notifications that run against the direction of dependencies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Generic, ParamSpec
-
-P = ParamSpec("P")
 
 
-class Signal(Generic[P]):
+class Signal[**P]:
     """Calls its receivers synchronously, in the order in which they were connected.
 
     A component gets its dependencies through its constructor. If it must notify something that is

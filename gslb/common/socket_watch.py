@@ -8,8 +8,6 @@ uvloop doesn't say that it has dropped a callback, but it held the only referenc
 reference therefore notices that at once, and unlike a check after each call, it costs no time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from collections.abc import Callable

@@ -4,8 +4,6 @@ The control process uses it from a single thread, since each method can block fo
 `LOCK_WAIT_S`. All failures are raised as `DatabaseUnavailable`, with the reason.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sqlite3

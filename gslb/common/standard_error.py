@@ -9,8 +9,6 @@ Each process has its own queue and thread. A forked child discards the copy of i
 and lock, so it neither repeats a line nor waits for a thread that it doesn't have.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import fcntl

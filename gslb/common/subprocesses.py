@@ -1,7 +1,5 @@
 """Starts the helper processes of a node, and ends commands that were started with asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -48,19 +46,7 @@ async def kill_process_group(process: asyncio.subprocess.Process) -> None:
     await _wait_and_close(process)
 
 
-def allow_unread_input(process: asyncio.subprocess.Process) -> None:
-    """Let a command end without reading its standard input.
-
-    Before Python 3.11.4, asyncio reports the broken pipe as an exception that was never retrieved
-    (CPython issue 104340). The public `wait_closed` would retrieve it, but may wait forever.
-    """
-    if process.stdin is not None:
-        closed = process._protocol._stdin_closed  # type: ignore[attr-defined]  # noqa: SLF001 - see above
-        closed.add_done_callback(lambda future: future.cancelled() or future.exception())
-
-
 async def _wait_and_close(process: asyncio.subprocess.Process) -> None:
-    allow_unread_input(process)
     try:
         await asyncio.shield(process.wait())
     finally:

@@ -4,8 +4,6 @@ An exception would end an asyncio task silently, and with it probes, alerts or d
 all tasks are started through this module; tests/integration/repo/test_tidy.py lists the few exceptions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading
@@ -16,7 +14,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import ContextVar, copy_context
 from dataclasses import dataclass, field, replace
 from types import TracebackType
-from typing import Any, Generic, ParamSpec, TypeVar, cast
+from typing import Any, cast
 from weakref import WeakKeyDictionary
 
 from gslb.common.host_errors import describe_shortage
@@ -32,8 +30,6 @@ FAILED_MAX = 100  # failed tasks that are tracked by name
 OTHERS = "others"  # the name under which tasks beyond FAILED_MAX are counted
 ERROR_MAX_CHARACTERS = 300
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
 log = logging.getLogger("gslb.tasks")
 
@@ -122,7 +118,7 @@ _OUTSIDE_NODES = BackgroundTasks()  # for commands and tools, which belong to no
 current_tasks = ContextVar("current_tasks", default=_OUTSIDE_NODES)
 
 
-class NodeLocal(Generic[T]):
+class NodeLocal[T]:
     """Holds one value for each node and event loop, as `threading.local` does for each thread.
 
     This is for queues whose callbacks run together. If nodes shared such a queue, the work of one
@@ -258,7 +254,9 @@ class SerialExecutor(ThreadPoolExecutor):
     def __init__(self, name: str) -> None:
         super().__init__(max_workers=1, thread_name_prefix=name)
 
-    def submit(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+    def submit[**P, T](
+        self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Future[T]:
         context = copy_context()
         return super().submit(lambda: context.run(work, *args, **kwargs))
 

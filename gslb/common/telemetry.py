@@ -8,8 +8,6 @@ each scrape, it sums the rows and adds its own metrics (`Gauges`).
 The metrics are defined in metrics.py, and exposition.py renders them for Prometheus.
 """
 
-from __future__ import annotations
-
 import bisect
 import itertools
 import sys

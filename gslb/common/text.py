@@ -1,7 +1,5 @@
 """Formats text for operators, and makes text from servers and other nodes safe to show."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass

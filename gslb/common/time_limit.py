@@ -1,7 +1,5 @@
 """A timeout for waiting on others, which doesn't blame them for this process's own delays."""
 
-from __future__ import annotations
-
 import asyncio
 from types import TracebackType
 

@@ -7,8 +7,6 @@ Pydantic's own generator can't be used: it describes what the code gets, not wha
 YAML, and it knows neither the plug-ins nor the values that have a parser of their own.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
 import re

@@ -4,14 +4,11 @@ Validation continues after an error: the invalid value is removed, and the rest 
 against the other files.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from hashlib import blake2b
 from pathlib import Path
-from typing import TypeVar
 
 from pydantic import ValidationError
 
@@ -48,8 +45,6 @@ from gslb.model.regions import REGIONS_MAX
 CREDENTIALS = "$CREDENTIALS_DIRECTORY"
 SECRET_BYTES_MAX = 4096
 REMOVALS_MAX = 20  # rounds of removing invalid values from a file
-
-S = TypeVar("S", bound=Section)
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,7 +217,9 @@ def _keys_of(value: object) -> frozenset[str]:
     return frozenset(value) if isinstance(value, YamlMapping) else frozenset()
 
 
-def _validate_document(document: Document, model: type[S], folder: ConfigFolder) -> Source[S]:
+def _validate_document[S: Section](
+    document: Document, model: type[S], folder: ConfigFolder
+) -> Source[S]:
     """Validate a file against its schema, add errors to the document, and remove invalid values."""
     tree = document.tree = expand(document.tree, model)
     region = tree.get("region")

@@ -3,15 +3,13 @@
 The text above MARKER is written by hand. A test compares both parts with the schema.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import re
 import sys
 from collections.abc import Iterable, Iterator
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 from annotated_types import Ge, Le, MaxLen
 from pydantic.fields import FieldInfo
@@ -25,7 +23,6 @@ from gslb.model.alerts import AlertRule
 from gslb.model.keys import Hint, NullIs, bare, fields_of
 from gslb.model.units import DurationRange, Parsed, format_duration, parse_share
 
-T = TypeVar("T")
 PLAIN_TYPE_NAMES = {str: "text", int: "integer", float: "number", bool: "boolean"}
 MAPPING = "mapping"
 INLINE_KEYS_MAX = 2  # a mapping with so few keys gets no table of its own
@@ -173,7 +170,7 @@ def _markdown_table(head: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> s
 # Types and defaults in words
 
 
-def _find_mark(marks: Iterable[Any], kind: type[T]) -> T | None:
+def _find_mark[T](marks: Iterable[Any], kind: type[T]) -> T | None:
     return next((mark for mark in marks if isinstance(mark, kind)), None)
 
 

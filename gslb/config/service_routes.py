@@ -9,8 +9,6 @@ So checks, notes, previews and workers know only one kind of route. The regions 
 the same objects. `Source.route_lists` says where each route is written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from gslb.config.files.source import RouteList, Source

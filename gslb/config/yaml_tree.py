@@ -1,7 +1,5 @@
 """The mappings and lists of a YAML file, which know their lines."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

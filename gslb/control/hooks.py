@@ -4,8 +4,6 @@ Each call has a timeout and a limit on the size of the response. Hooks run in co
 never waits for them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -22,7 +20,7 @@ from gslb.common import json_documents
 from gslb.common.json_documents import JsonObject
 from gslb.common.outbound import proxy_for
 from gslb.common.retry_after import parse_retry_after
-from gslb.common.subprocesses import allow_unread_input, kill_process_group
+from gslb.common.subprocesses import kill_process_group
 from gslb.errors import GslbError
 from gslb.http.tls.outbound import tls_context
 from gslb.model import Hook
@@ -162,7 +160,6 @@ async def _run_command(hook: Hook, body: bytes, folder: Path) -> bytes:
     assert process.stdin is not None
     assert process.stdout is not None
     assert process.stderr is not None
-    allow_unread_input(process)
     try:
         # The command may not read its input. uvloop then raises RuntimeError.
         with contextlib.suppress(ConnectionError, RuntimeError):

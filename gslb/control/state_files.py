@@ -1,7 +1,5 @@
 """Retries saving the files that the state directory could not write, and reports them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

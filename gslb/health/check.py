@@ -6,8 +6,6 @@ describes what to send and evaluates the reply, without any I/O; `probing/runner
 probes.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Annotated, Any, ClassVar, Protocol, Self, runtime_checkable
 

@@ -5,8 +5,6 @@ first ten. So the same clients can be compared before and after they have moved,
 nodes can be added, and their size doesn't depend on the traffic.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterable

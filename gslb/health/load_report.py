@@ -8,8 +8,6 @@ binary form (`BIN`) is not supported.
 A value that is not a finite number within its limits is ignored and counted as invalid.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re
@@ -113,7 +111,7 @@ def _parse_json(text: str) -> list[tuple[str, Any]] | None:
     """Return the entries of a JSON object, including repeated names; None if it is not one."""
     try:
         pairs = json.loads(text, object_pairs_hook=list, parse_constant=lambda _: None)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return pairs if text.startswith("{") else None
 

@@ -1,7 +1,5 @@
 """Checks that one of our name servers answers for its zone, over UDP or TCP."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import ClassVar

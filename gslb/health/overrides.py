@@ -22,15 +22,13 @@ A *safety rule* refuses an override that would leave too few regions, unless the
 glass* with `--break-glass`.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import cache
-from typing import Annotated, Generic, Literal, TypeVar, assert_never
+from typing import Annotated, Literal, assert_never
 
 from annotated_types import Ge, Le, MaxLen
 from pydantic import AfterValidator, BeforeValidator, Discriminator, Strict, StringConstraints
@@ -349,7 +347,6 @@ def _has_kind(row: object) -> object:
 # In Redis and on the disk, an override is an object with its fields, of which `kind` selects the class.
 StoredOverride = Annotated[Override, Discriminator("kind"), BeforeValidator(_has_kind)]
 _OVERRIDE = ReportType[Override | None](StoredOverride, default=None)
-_Kind = TypeVar("_Kind", bound=Override)
 
 
 def action_of(override: Override) -> str:
@@ -571,7 +568,7 @@ def weights_in(overrides: Iterable[Override]) -> list[Weight]:
     return [override for override in overrides if isinstance(override, Weight)]
 
 
-class OverrideIndex(Generic[_Kind]):
+class OverrideIndex[Kind: Override]:
     """Finds the overrides of thousands of names, without comparing each with every override.
 
     An operator's `*.apps.example.com@eu-west` is a pattern. If gslb has set the override, the same
@@ -581,7 +578,7 @@ class OverrideIndex(Generic[_Kind]):
         active: The overrides, oldest first.
     """
 
-    def __init__(self, active: Iterable[_Kind]) -> None:
+    def __init__(self, active: Iterable[Kind]) -> None:
         self._active = list(active)
         self._positions = {override.target: index for index, override in enumerate(self._active)}
         self._patterns = {
@@ -590,7 +587,7 @@ class OverrideIndex(Generic[_Kind]):
             if ("*" in target or "?" in target) and not is_automatic(self._active[index])
         }
 
-    def latest(self, name: str) -> _Kind | None:
+    def latest(self, name: str) -> Kind | None:
         """Return the last override that matches a region, a pool, a server or `service@region`."""
         latest = self._positions.get(name, -1)
         for pattern, index in self._patterns.items():
@@ -598,7 +595,7 @@ class OverrideIndex(Generic[_Kind]):
                 latest = index
         return self._active[latest] if latest >= 0 else None
 
-    def of_pairs(self, services: Iterable[Service]) -> dict[str, _Kind]:
+    def of_pairs(self, services: Iterable[Service]) -> dict[str, Kind]:
         """Return the last override of each `service@region` of these services that has one of its own."""
         targets = [one for override in self._active if (one := override.parsed_target).service]
         patterns = {target.region for target in targets}
@@ -612,12 +609,12 @@ class OverrideIndex(Generic[_Kind]):
         )
         return {key: override for key in keys if (override := self.latest(key))}
 
-    def of_service(self, service: str | None, region: str) -> _Kind | None:
+    def of_service(self, service: str | None, region: str) -> Kind | None:
         """Return the last override of a service in a region, or else of the region."""
         own = self.latest(service_key(service, region)) if service else None
         return own or self.latest(region)
 
-    def of_server(self, region: str, pool: str, server: str) -> _Kind | None:
+    def of_server(self, region: str, pool: str, server: str) -> Kind | None:
         """Return the last override of a server, or else of its pool."""
         of_server = self.latest(str(OverrideTarget(region, pool, server)))
         return of_server or self.latest(str(OverrideTarget(region, pool)))

@@ -12,8 +12,6 @@ drain, and then the last resort (regions/last_resort.py). The table doesn't deci
 a single claimed name (`with_claim` in steering/claims.py). These use only the `requested_state`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import replace
 from itertools import product

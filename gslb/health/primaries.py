@@ -4,8 +4,6 @@ The check of such a pool passes only at a primary. For example, two of four serv
 are databases, there are two primaries. If they are HTTP servers, they are taken to share one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto

@@ -5,8 +5,6 @@ A resource is low if both the share and the amount that are left are small. For 
 always enough.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass, replace

@@ -15,8 +15,6 @@ and 10 successes in a row bring it back. If it goes down again a minute later, t
 it needs 14. After a third time, another minute later, it needs 17.
 """
 
-from __future__ import annotations
-
 import math
 
 from gslb.model import State

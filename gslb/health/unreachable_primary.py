@@ -10,8 +10,6 @@ wait then would fail all waiting requests. So the two nodes must disagree for lo
 have checked again: 6 s with `interval: 1s` and `timeout: 2s`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Annotated

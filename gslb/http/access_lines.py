@@ -1,7 +1,5 @@
 """Formats the lines of the access log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import chain, groupby
 from types import NoneType

@@ -6,8 +6,6 @@ From servers, it accepts lines that end with a bare LF, and any extension after 
 other load balancers do. Its output is always valid.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from enum import Enum, auto

@@ -8,8 +8,6 @@ Forwarded unchanged.
 Any other field, such as CF-Connecting-IP, is no list: the proxy replaces it with one address.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import socket
@@ -61,7 +59,7 @@ def packed_address(text: str) -> bytes | None:
     # The C library is as strict as `ipaddress`, and takes a tenth of its time.
     try:
         packed = socket.inet_pton(socket.AF_INET6 if ":" in text else socket.AF_INET, text)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return packed.removeprefix(_IPV4_MAPPED)
 
@@ -95,7 +93,10 @@ def parse_networks(texts: Iterable[str]) -> Networks:
         except ValueError:
             continue
         # An IPv4-mapped network gives no trust to the IPv4 addresses for which it stands.
-        if network.version == 4 or network.network_address.ipv4_mapped is None:
+        if (
+            isinstance(network, ipaddress.IPv4Network)
+            or network.network_address.ipv4_mapped is None
+        ):
             networks.append(str(network))
     return NetworkSet.of(networks) if networks else ()
 

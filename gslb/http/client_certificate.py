@@ -7,8 +7,6 @@ TLS handshake of the connection, and a node of this cluster, whose signed hop fi
 that doesn't know these fields passes on what its client has written.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Sequence

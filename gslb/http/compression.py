@@ -6,8 +6,6 @@ another coding, no-transform, a range, or a digest of the body. Data is flushed 
 event streams are not delayed.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Session cookies in HTTP heads: strips and sets ours, and reads those of servers."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from datetime import UTC, datetime

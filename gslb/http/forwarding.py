@@ -5,8 +5,6 @@ trusted proxy has sent them, they are extended. A response gets new framing fiel
 changes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from collections.abc import Set as AbstractSet

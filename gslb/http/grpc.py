@@ -7,8 +7,6 @@ References:
     doc/PROTOCOL-HTTP2.md and doc/statuscodes.md of the gRPC project.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ The body of an error is JSON: `{"error": code, "status": 502, "detail": …, "re
 code is also in `X-Gslb-Error`. An error reveals no servers and no addresses.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """Shortens the path of a request to the part that names a page or an endpoint."""
 
-from __future__ import annotations
-
 import re
 
 # The first segments of a path, up to one that contains a number and is probably an id: /v1/orders

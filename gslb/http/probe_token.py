@@ -14,8 +14,6 @@ That is valid only for the check's method, host and target, and TLS encrypts it.
 that a wrong clock can't take a service down.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Iterable
 

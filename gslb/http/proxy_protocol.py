@@ -7,8 +7,6 @@ References:
     The PROXY protocol, versions 1 & 2, haproxy.org, 2020-03-05.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import struct
 from dataclasses import dataclass
@@ -161,7 +159,7 @@ def encode(version: str, ends: ConnectionAddresses) -> bytes:
 
 def _as_ipv6(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> ipaddress.IPv6Address:
     """Map an IPv4 address to IPv6 (RFC 4291 §2.5.5.2)."""
-    if address.version == 6:
+    if isinstance(address, ipaddress.IPv6Address):
         return address
     return ipaddress.IPv6Address(b"\0" * 10 + b"\xff\xff" + address.packed)
 

@@ -28,8 +28,6 @@ as a hop: the request may still go to the region of its session, or leave a drai
 client's request. A forged one only keeps its request in the region, and costs it its vote.
 """
 
-from __future__ import annotations
-
 import binascii
 import hmac
 import re

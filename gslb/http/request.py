@@ -4,8 +4,6 @@ Nothing is parsed in advance: each method searches the bytes of the head when it
 hash keys, sessions and limits use it.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 

@@ -10,8 +10,6 @@ handling. The expression also takes the special fields that nearly every request
 valid: Host, Content-Length and `Connection: keep-alive`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
@@ -43,10 +41,8 @@ LENGTH_DIGITS_MAX = 15
 CHUNKED = -1
 
 # These patterns match a token (RFC 9110 §5.6.2) and a field value (§5.5). The quantifiers of
-# character classes are possessive, so a mismatch is found without backtracking. Those of groups are
-# not: possessive groups match incorrectly before Python 3.11.5 (CPython issue 106052), and Debian
-# 12 has 3.11.2. What follows a group here can't begin like the group, so backtracking fails at
-# once.
+# character classes are possessive, so a mismatch is found without backtracking. What follows a group
+# can't begin like the group, so backtracking into it fails at once.
 _TOKEN_CHARACTERS = rb"!#$%&'*+\-.^_`|~0-9A-Za-z"
 TOKEN = rb"[" + _TOKEN_CHARACTERS + rb"]++"
 TEXT = rb"[\t\x20-\x7e\x80-\xff]*+"  # a negated class would be slower

@@ -9,8 +9,6 @@ head with only one possible meaning is corrected, and the connection to the serv
 the response, whose end is uncertain. Any other invalid head becomes a 502.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Sequence

@@ -8,8 +8,6 @@ expensive work waits in run queues, and each queue gets a few milliseconds of ea
 then shows as a longer wait in these queues, while timers, the heartbeat and probes stay prompt.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

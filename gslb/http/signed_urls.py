@@ -13,8 +13,6 @@ An unrelated parameter with such a name does no harm: its request is forwarded i
 redirected.
 """
 
-from __future__ import annotations
-
 import re
 
 _AFTER_G = rb"(?<=[Ss]ig)nature=|(?<=[?&]sig)="  # both names have a "g", and most queries have few

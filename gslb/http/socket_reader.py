@@ -5,8 +5,6 @@ fine while the data is only copied. Code that parses or compresses data handles 
 and then calls `end_turn`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

@@ -10,14 +10,11 @@ a whole core. So a sweep lets a silent connection *rest* until its next deadline
 the connection wakes it: see `SweepSchedule`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator
 from itertools import islice
-from typing import Generic, TypeVar, TypeVarTuple
 
 from gslb.common.tasks import Contained
 
@@ -28,13 +25,10 @@ ITEMS_PER_S = 100_000
 REST_MAX_S = 30.0
 SLOT_S = 0.25  # rests that end within the same interval of this length end together, at its start
 
-T = TypeVar("T")
-Group = TypeVar("Group")
-Args = TypeVarTuple("Args")
 Sweep = Iterator[None]
 
 
-def surviving(items: Collection[T]) -> Iterator[T]:
+def surviving[T](items: Collection[T]) -> Iterator[T]:
     """Iterate over a set or a dict that changes meanwhile. Skip what is added or removed."""
     pending = list(items)
     while pending:
@@ -43,7 +37,7 @@ def surviving(items: Collection[T]) -> Iterator[T]:
             yield item
 
 
-class SweepSchedule(Generic[T, Group]):
+class SweepSchedule[T, Group]:
     """Divides connections into those that each sweep visits, and those that rest in a timer wheel.
 
     A sweep may let a connection rest if further visits would do nothing until a known time. Any event
@@ -121,7 +115,7 @@ class Sweeper:
         self._unfinished: dict[Callable[..., Sweep], Sweep] = {}  # the oldest first
         self._next_step: asyncio.Handle | None = None
 
-    def start(self, function: Callable[[*Args], Sweep], *args: *Args) -> None:
+    def start[*Args](self, function: Callable[[*Args], Sweep], *args: *Args) -> None:
         """Start the sweep `function(*args)`, unless that function is still running.
 
         The first step runs at once, so a sweep over a few items is complete on return.

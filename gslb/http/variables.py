@@ -4,8 +4,6 @@ They have the same names and meanings as the fields of the access log and the va
 redirects. `{header:NAME}`, `{cookie:NAME}` and `{query:NAME}` are written like the keys of limits.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from operator import attrgetter

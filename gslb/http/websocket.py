@@ -1,7 +1,5 @@
 """Finds the boundaries of WebSocket frames (RFC 6455 §5.2)."""
 
-from __future__ import annotations
-
 import re
 
 SERVICE_RESTART = 1012  # the status of a close frame: reconnect after a short, random time

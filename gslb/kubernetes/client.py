@@ -7,8 +7,6 @@ rest/request.go). A watch can also end with an ERROR event whose Status has the 
 continues from its last version (`Reflector.watch` in tools/cache/reflector.go).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -266,5 +264,5 @@ async def _message(response: aiohttp.ClientResponse) -> str:
     """Return the server's explanation of an error."""
     try:
         return str(parse_document(await _read(response, MESSAGE_BYTES_MAX))["message"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return response.reason or ""

@@ -7,21 +7,18 @@ the API server can list, but can't send in a watch, because its `managedFields` 
 and one whose changes take too much CPU time.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
-from typing import Generic
 
 from gslb.common.tasks import keep_running
 from gslb.kubernetes.client import KubernetesClient
-from gslb.kubernetes.objects import ObjectKind, T
+from gslb.kubernetes.objects import KubernetesObject, ObjectKind
 from gslb.kubernetes.reflector import Reflector
 
 ISOLATED_MAX = 16  # namespaces; each one needs a connection
 
 
-class ClusterReflector(Generic[T]):
+class ClusterReflector[T: KubernetesObject]:
     """Iterates over the last known objects of one kind. `run` keeps them current."""
 
     def __init__(

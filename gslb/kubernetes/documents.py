@@ -5,8 +5,6 @@ The server passes this field on as a tenant has written it: it may contain numbe
 two, and need 40 MB for the third.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from itertools import accumulate

@@ -3,8 +3,6 @@
 Source: the Gateway API's reference for `Listener` and `AllowedRoutes` (apis/v1/gateway_types.go).
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -4,16 +4,13 @@ A namespace that exceeds its limit keeps its oldest objects. So a runaway script
 the memory, nor displaces what has worked before.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
-from typing import Generic
 
-from gslb.kubernetes.objects import T
+from gslb.kubernetes.objects import KubernetesObject
 
 
-class ObjectTable(Generic[T]):
+class ObjectTable[T: KubernetesObject]:
     """The objects of one kind. Fill it with `add_listed` and `end_list`, then apply the changes.
 
     Args:

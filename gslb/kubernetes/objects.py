@@ -4,13 +4,11 @@ Addresses in the status of an Ingress, a Gateway or a Service are deliberately n
 they are private. DNS answers contain only addresses from the configuration.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import lru_cache, partial
 from itertools import islice
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from gslb.common.json_documents import JsonObject
 
@@ -129,11 +127,8 @@ class EndpointSlice(KubernetesObject):
         return 1 + len(self.ports) + len(self.endpoints)
 
 
-T = TypeVar("T", bound=KubernetesObject)
-
-
 @dataclass(frozen=True, slots=True)
-class ObjectKind(Generic[T]):
+class ObjectKind[T: KubernetesObject]:
     """A kind of objects.
 
     Attributes:
@@ -160,7 +155,7 @@ class ObjectKind(Generic[T]):
 
 @lru_cache(maxsize=STRINGS_CACHED)
 def _shared(text: str) -> str:
-    """Return an earlier copy of a string. Python 3.12 would never free one from `sys.intern`."""
+    """Return an earlier copy of a string."""
     return text
 
 

@@ -6,8 +6,6 @@ Sources: https://kubernetes.io/docs/reference/using-api/api-concepts/#protobuf-e
 `serveWatchHandler` in k8s.io/apiserver (pkg/endpoints/handlers/watch.go).
 """
 
-from __future__ import annotations
-
 METADATA_TYPE = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
 LENGTH_BYTES = 4  # before each event
 

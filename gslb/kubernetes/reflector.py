@@ -4,21 +4,18 @@ A list replaces the copy only when it is complete. Every failure leads to a new 
 have been restored from a backup, and would then never send the events after the last known version.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
-from typing import Generic
 
 from gslb.common.json_documents import JsonObject
 from gslb.common.logs import is_repeat
 from gslb.errors import KubernetesError
 from gslb.kubernetes.client import WATCH_S, ApiServerError, KubernetesClient
 from gslb.kubernetes.object_table import ObjectTable
-from gslb.kubernetes.objects import ObjectKind, T
+from gslb.kubernetes.objects import KubernetesObject, ObjectKind
 
 RETRY_MIN_S = 0.5
 RETRY_MAX_S = 8.0
@@ -36,7 +33,7 @@ NOT_LISTED = "the list of objects is not complete yet"
 log = logging.getLogger("gslb.kubernetes")
 
 
-class Reflector(Generic[T]):
+class Reflector[T: KubernetesObject]:
     """Follows the objects of one kind, in one namespace or in all.
 
     Args:

@@ -7,8 +7,6 @@ regions and servers are up; small). Many of these types also define configuratio
 Import the types from here, not from the submodules.
 """
 
-from __future__ import annotations
-
 from gslb.model.access import AccessPolicy, AccessRule, Auth, BasicAuth, ForwardAuth, NetworkSet
 from gslb.model.admin_access import AdminAccess, Operator, Scope
 from gslb.model.autoscaling import ScalingRule, Thresholds

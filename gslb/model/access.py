@@ -1,7 +1,5 @@
 """Which clients may send requests: by their addresses, their certificates and their logins."""
 
-from __future__ import annotations
-
 import ipaddress
 from bisect import bisect_right
 from collections.abc import Iterable
@@ -33,7 +31,7 @@ class NetworkSet:
         ranges = []
         for network in map(ipaddress.ip_network, networks):
             first = network.network_address
-            if first.version == 6 and first.ipv4_mapped is not None:
+            if isinstance(first, ipaddress.IPv6Address) and first.ipv4_mapped is not None:
                 first = first.ipv4_mapped
             start = _position(first)
             ranges.append((start, start + (1 << (network.max_prefixlen - network.prefixlen))))

@@ -1,7 +1,5 @@
 """Access control and TLS of the admin API: the section ``admin`` of gslb.yaml."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Annotated, Literal

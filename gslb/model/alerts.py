@@ -1,7 +1,5 @@
 """The names of the alert rules, and their common settings. config/schema/alerts.py has their table."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Literal
 

@@ -1,7 +1,5 @@
 """The response of `GET /answers`. control/plans/comparison/answers.py computes and decodes it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Annotated

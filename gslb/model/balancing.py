@@ -1,7 +1,5 @@
 """A region's balancer, with its pools and servers."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field, replace

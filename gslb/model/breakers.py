@@ -4,8 +4,6 @@ The settings are part of the Plan. The control process holds the states, and sen
 workers in the Status.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Annotated

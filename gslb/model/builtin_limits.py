@@ -3,8 +3,6 @@
 docs/reference/limits.md#built-in-limits describes them. common/limit_log.py reports when one is reached.
 """
 
-from __future__ import annotations
-
 from enum import Enum, unique
 
 # Settings of the host, not of gslb's configuration.

@@ -1,7 +1,5 @@
 """Which other sites' pages may read a route's responses."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 ANY_ORIGIN = "*"

@@ -1,7 +1,5 @@
 """The data types of DNSSEC. None of them contains a private key."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 

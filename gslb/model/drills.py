@@ -1,7 +1,5 @@
 """The verdict of a live drill, and what control tells the workers about its steps."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 

@@ -9,8 +9,6 @@ A confirmation never switches a check off. Each check runs, and returns all its 
 are the accepted ones removed, so that they can't hide another.
 """
 
-from __future__ import annotations
-
 import posixpath
 import shlex
 from collections.abc import Collection, Iterable

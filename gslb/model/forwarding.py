@@ -1,7 +1,5 @@
 """The settings for requests that an edge's front door forwards to regions."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal

@@ -1,7 +1,5 @@
 """The settings of a hook, which receives alerts or scales a pool. control/hooks.py calls it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Annotated
 

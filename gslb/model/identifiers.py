@@ -4,8 +4,6 @@ Reports, metrics and the API carry them as strings, and so do the tables that wo
 each request. Only this module knows how those strings are put together.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NamedTuple, Self
 

@@ -8,8 +8,6 @@ In YAML, this key is ``interval``, since its value has a unit. Pydantic validate
 these definitions, and config/reference.py generates docs/reference/configuration.md from them.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import types
 from collections.abc import Callable

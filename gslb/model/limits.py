@@ -1,7 +1,5 @@
 """The settings of rate limits and concurrency limits."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """The settings of listeners, certificates, and TLS to clients and servers."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal

@@ -1,7 +1,5 @@
 """The users who may log in with a password, and the format of their htpasswd file."""
 
-from __future__ import annotations
-
 import re
 from codecs import BOM_UTF8
 from collections.abc import Mapping

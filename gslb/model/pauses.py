@@ -1,7 +1,5 @@
 """What control and the workers of a region node tell each other about `gslb pause`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 PATHS_MAX = 3  # that are named of the requests in flight

@@ -13,8 +13,6 @@ Its alert is named `servers_down eu-west/web`, and its text is
 `1 of 3 servers of web in eu-west is down: web-1: connection refused`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass

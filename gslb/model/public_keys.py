@@ -1,7 +1,5 @@
 """The public DNSSEC keys of a zone, and the stage of their rollover: see docs/reference/dnssec.md."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 redis-py never sees a URL, so a node can use every one that `gslb check` accepts.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Mapping

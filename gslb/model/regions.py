@@ -1,7 +1,5 @@
 """Locations, regions and clients."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace

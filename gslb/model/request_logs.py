@@ -1,7 +1,5 @@
 """The settings of an access log or a query log."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated
 

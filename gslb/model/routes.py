@@ -1,7 +1,5 @@
 """The routes of a balancer: which requests they match, and what they do."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Container

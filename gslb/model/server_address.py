@@ -4,8 +4,6 @@ The host of a socket is `unix:` and its path, and its port is 0. Only the config
 name one: the type `ServerHost` refuses it, and discovery yields only IP addresses.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from ipaddress import ip_address
 

@@ -1,7 +1,5 @@
 """The data types of steering: policies, services and decisions."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Hashable, Iterable, Mapping
 from collections.abc import Set as AbstractSet

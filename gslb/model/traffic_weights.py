@@ -1,7 +1,5 @@
 """The traffic weight of a region, and the spillover of a pool."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum

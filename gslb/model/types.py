@@ -5,8 +5,6 @@ a remedy. Validators do no I/O; they read files and environment variables throug
 `ValidationContext`.
 """
 
-from __future__ import annotations
-
 import base64
 import ipaddress
 import math
@@ -134,7 +132,7 @@ def server_host(text: str) -> str:
     except ValueError:
         pass
     else:
-        return str((address.version == 6 and address.ipv4_mapped) or address)
+        return str((isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped) or address)
     if ":" in text and "/" in text:
         remedy = "write an IP address or a host name, without scheme, port or path"
         raise refusal(f"{text!r} is not a host", remedy)
@@ -266,7 +264,8 @@ def listen_address(text: str) -> str:
     if bracketed != (address.version == 6) or "%" in host:
         raise refusal(f"{text!r} is not an address to listen on", remedy)
     if address.is_multicast or (
-        address.version == 6 and (address.is_link_local or address.ipv4_mapped)
+        isinstance(address, ipaddress.IPv6Address)
+        and (address.is_link_local or address.ipv4_mapped)
     ):
         raise refusal(
             f"{text!r} is a multicast, link-local or IPv4-mapped address",

@@ -4,8 +4,6 @@
 or ``20%``, and the code gets seconds or a fraction, as a float.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass

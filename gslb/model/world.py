@@ -1,7 +1,5 @@
 """The `Plan` and the `Status`, which together are everything that workers read."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from operator import itemgetter

@@ -1,7 +1,5 @@
 """The data types of DNS zones."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from hashlib import blake2b

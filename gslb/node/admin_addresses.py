@@ -1,7 +1,5 @@
 """Serves the admin API of a node: at its address with or without TLS, and on its Unix socket."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

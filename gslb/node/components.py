@@ -3,8 +3,6 @@
 To add a feature, add its component to the list at the end of `Components.__init__`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 

@@ -6,8 +6,6 @@ This module starts and stops it. components.py lists its components, and evaluat
 evidence into the Status for the workers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -4,8 +4,6 @@ The Status is evaluated four times a second, and at once when a component has ne
 that changes the steering gets a new generation.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -4,8 +4,6 @@ The workers serve meanwhile, from the saved state. Only `/readyz` waits, so that
 front of several nodes keeps using the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -7,8 +7,6 @@ has changed the files still runs the version of its node.
 The code that only control needs is imported there, after the fork.
 """
 
-from __future__ import annotations
-
 import importlib
 
 from gslb.config.compile.plan import NodeSettings

@@ -1,7 +1,5 @@
 """Starts a node for the commands `edge` and `region`: configuration, sockets, then processes."""
 
-from __future__ import annotations
-
 import gc
 import logging
 import os

@@ -1,7 +1,5 @@
 """The process of `gslb watcher`: it reads a Kubernetes cluster, and publishes its claims."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -6,8 +6,6 @@ and files with times also contain the time of the writer's clock: the reader com
 is left, and counts that on its own clock.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass

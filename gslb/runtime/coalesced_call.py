@@ -1,7 +1,5 @@
 """Runs an expensive function after events, without spending most of the time on it."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The interface of the components that make up the control process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 

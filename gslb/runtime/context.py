@@ -1,7 +1,5 @@
 """The context that every process of a node inherits: name, configuration, sockets, scoreboard."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections import deque

@@ -6,8 +6,6 @@ with the last one. They are opened and handed over worker by worker, so a restar
 workers changes only the end of that list. Both kinds of sockets answer every query.
 """
 
-from __future__ import annotations
-
 import array
 import contextlib
 import errno

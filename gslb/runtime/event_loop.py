@@ -5,8 +5,6 @@ dozens of timers. Workers use plain uvloop, because a subclass would cost a few 
 request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextvars import Context
 from typing import Any

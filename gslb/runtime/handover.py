@@ -5,8 +5,6 @@ same sockets, not new ones on the same addresses, so no connection in their queu
 node/supervisor/restart.py packs the variable, and node/start.py unpacks it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

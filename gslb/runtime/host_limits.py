@@ -1,7 +1,5 @@
 """Measures the memory and the CPUs that a node may use."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

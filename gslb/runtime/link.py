@@ -6,8 +6,6 @@ behind it, and all processes share its memory. If the other end doesn't read, `s
 Control then sends the worker a full copy later, while a worker drops its message.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

@@ -5,8 +5,6 @@ some clouds do for their load balancers. An IPv6 address appears only after dupl
 detection.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import socket

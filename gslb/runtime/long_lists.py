@@ -1,17 +1,12 @@
 """Builds a list of thousands of rows without holding up control, which also decides failovers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
-from typing import TypeVar
 
 ROWS_PER_TURN = 100  # rows that are built in one iteration of the event loop
 
-T = TypeVar("T")
 
-
-async def in_turns(rows: Iterator[T]) -> tuple[T, ...]:
+async def in_turns[T](rows: Iterator[T]) -> tuple[T, ...]:
     """Collect rows, yielding to the event loop after every ROWS_PER_TURN."""
     collected: list[T] = []
     for row in rows:

@@ -4,8 +4,6 @@ Control sends whole Plans, and the Status as numbered changes. A worker that mis
 requests a full copy. link.py encodes the messages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, fields, replace

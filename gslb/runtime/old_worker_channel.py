@@ -11,15 +11,12 @@ Each message has one writer, and replaces the previous one, so no process waits 
 file is sparse. Later versions may add fields to the messages, but must keep the existing ones.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import struct
 import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 from gslb.common.json_documents import adapter_of, dumps
 from gslb.model import Leadership, Pool, ServerKey, State
@@ -29,8 +26,6 @@ from gslb.runtime.old_worker_table import TABLE_BYTES, OldWorkerTable
 STATUS_BYTES = 16 << 20  # room for 100,000 servers
 REPORT_BYTES = 1 << 20  # room for thousands of paused services
 _HEADER = struct.Struct("=dII")  # the time of the last write, and the length and CRC of the JSON
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +64,7 @@ class OldWorkerReport:
     internal_connections: Mapping[str, int] = field(default_factory=dict)
 
 
-class Mailbox(Generic[T]):
+class Mailbox[T]:
     """One process's view of the place for a message.
 
     Attributes:

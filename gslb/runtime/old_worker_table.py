@@ -5,8 +5,6 @@ must not change. The supervisor adds and removes workers, and sets how long each
 writes its number of connections, and counts its heartbeats, so that a hung one is detected.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 from dataclasses import dataclass

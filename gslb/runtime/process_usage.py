@@ -1,7 +1,5 @@
 """CPU, memory and open files of the node's processes. Control exports them as metrics."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

@@ -6,15 +6,13 @@ for a worker that doesn't read: what that worker has missed is sent later. The s
 newest files, so that a new worker can serve while control is down.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import socket
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import Status
@@ -34,7 +32,6 @@ from gslb.runtime.messages import (
 
 NO_STATUS = -1  # the Status number of a worker that needs a full Status
 
-M = TypeVar("M", bound=Message)
 log = logging.getLogger("gslb.control")
 
 
@@ -94,7 +91,7 @@ class Publisher:
         peer = self._peers.get(slot)
         return peer is not None and peer.number == self.number and peer.link.send(message)
 
-    def on(self, kind: type[M], receive: Callable[[int, M], None]) -> None:
+    def on[M: Message](self, kind: type[M], receive: Callable[[int, M], None]) -> None:
         """Call `receive` with the slot and the message whenever a worker sends this kind."""
         self._receivers.setdefault(kind, []).append(receive)
 

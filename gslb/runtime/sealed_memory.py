@@ -4,8 +4,6 @@ A file holds a few parts of any size: first a table of their lengths, then the p
 a multiple of ALIGNMENT, so that arrays in it can be read in place.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import struct

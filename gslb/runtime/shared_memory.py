@@ -6,8 +6,6 @@ needed; control sums the counters for the metrics. The successor of a replaced w
 its row, so totals never go back.
 """
 
-from __future__ import annotations
-
 import contextlib
 import mmap
 import os

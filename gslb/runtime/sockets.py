@@ -7,8 +7,6 @@ socket could have another source address than the one that was queried. The supe
 addresses that the machine gets later (node/supervisor/address_watcher.py).
 """
 
-from __future__ import annotations
-
 import array
 import errno
 import ipaddress

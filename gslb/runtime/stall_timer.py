@@ -4,8 +4,6 @@ So a process that is starved by others on its machine gets the time that it need
 loops, is stopped or waits for a broken disk is detected as fast as on an idle machine.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Hashable
 from pathlib import Path

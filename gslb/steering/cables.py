@@ -3,8 +3,6 @@
 `cables.toml` has the model, and explains it.
 """
 
-from __future__ import annotations
-
 import heapq
 import tomllib
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """How the claims for a name narrow the regions of its service. `engine.decide` applies this."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ Its bug may show only during a failover, long after the trial of the configurati
 at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 from gslb.common.plugins import is_external

@@ -5,12 +5,9 @@ door and the proxy's region failover use this cache. DNS has its own, because it
 scopes (`edge/dns/steered_answers.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Generic, TypeVar
 
 from gslb.model import (
     Address,
@@ -33,12 +30,11 @@ EXCLUDED_SETS_MAX = 32  # see `find_without`
 
 _USABLE = State.UP, State.UNKNOWN
 
-T = TypeVar("T")
 # The signature of geo.locate.Locator.find.
 Locate = Callable[[str, int, int, int], tuple[int, tuple[Hashable, ...], int]]
 
 
-class DecisionCache(Generic[T]):
+class DecisionCache[T]:
     """Runs the steering engine once for each class of clients, and caches the result.
 
     `find` returns the decision for a client, in the form that `convert` has given it. An instance
@@ -168,7 +164,7 @@ def _slow_as_up(statuses: Mapping[str, RegionStatus]) -> dict[str, RegionStatus]
     }
 
 
-def _unless_all_down(convert: Callable[[Decision], T], decision: Decision) -> T | None:
+def _unless_all_down[T](convert: Callable[[Decision], T], decision: Decision) -> T | None:
     return None if decision.outcome == "all_down" else convert(decision)
 
 

@@ -1,7 +1,5 @@
 """Great-circle distances. To choose a region, use gslb.steering.cables."""
 
-from __future__ import annotations
-
 import math
 
 from gslb.model import Location

@@ -16,8 +16,6 @@ A client's network has an effect only through `views`. Equal views, hash units a
 equal decisions, apart from the texts of the trace.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import itertools
 import math

@@ -8,8 +8,6 @@ References:
     Schindelhauer, Schomaker: Weighted Distributed Hash Tables, SPAA 2005.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Callable, Sequence

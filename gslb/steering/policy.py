@@ -13,8 +13,6 @@ A policy does no I/O, and uses neither a clock nor randomness. To spread clients
 hashing.py.
 """
 
-from __future__ import annotations
-
 from gslb.common.plugins import Registry, require_methods
 from gslb.model import Policy
 

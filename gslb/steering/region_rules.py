@@ -1,7 +1,5 @@
 """Rules that map clients to regions, shared by several policies."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Hashable, Iterable
 from typing import Literal, Protocol, runtime_checkable

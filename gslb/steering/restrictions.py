@@ -13,8 +13,6 @@ Only `restriction` decides this, and everything that chooses a region for a clie
 `without_held` narrows the result further, for new clients of a service with a manual failback.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Iterable
 from dataclasses import dataclass
 from typing import cast

@@ -8,8 +8,6 @@ DNS, the front door and the forwarding between regions all follow these rules:
   networks that are certain to take part in a trial, and so decide its result.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from typing import NamedTuple

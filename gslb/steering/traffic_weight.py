@@ -8,8 +8,6 @@ Each factor selects clients by a hash of its own, so that the factors multiply. 
 two factors of 50 % would select the same half of the clients, instead of a quarter.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 from dataclasses import replace

@@ -12,8 +12,6 @@ node refuses to start: one command repairs that, whereas a node without its stat
 regions, and accept revoked tokens.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

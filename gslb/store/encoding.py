@@ -7,8 +7,6 @@ is decompressed or parsed before its size and its signatures are checked.
     value:     cursor, zstd(JSON), signatures
 """
 
-from __future__ import annotations
-
 import binascii
 import json
 import re
@@ -145,7 +143,7 @@ def decode_heartbeat(data: bytes, node: str, signer: Signer) -> Heartbeat:
         inflater = zlib.decompressobj(_RAW_DEFLATE, _COMMON_TEXT)
         content = inflater.decompress(body[CURSOR.size + _HEADER.size :], INFLATED_MAX_BYTES)
         versions = dict(_VERSION.iter_unpack(content[: count * _VERSION.size]))
-    except (struct.error, zlib.error):
+    except struct.error, zlib.error:
         raise Rejected("shape") from None
     match _loads(content[count * _VERSION.size :]):
         case [dict(inline), str(token), list(names), list(answers), *_]:
@@ -184,7 +182,7 @@ def decode_value(
         if not 0 < zstandard.frame_content_size(frame) <= VALUE_MAX_BYTES:
             raise Rejected("size")
         return version, _loads(zstandard.decompress(frame))
-    except (struct.error, zstandard.ZstdError):
+    except struct.error, zstandard.ZstdError:
         raise Rejected("shape") from None
 
 
@@ -195,5 +193,5 @@ def _dumps(document: object) -> bytes:
 def _loads(text: bytes) -> object:
     try:
         return json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise Rejected("json") from None

@@ -4,8 +4,6 @@ A file consists of a digest and the value's bytes, so a damaged file is never us
 may share the folder.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

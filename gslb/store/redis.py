@@ -10,8 +10,6 @@ A script may only use the keys that it declares, and some servers enforce that. 
 one key so that a node can read them without knowing, or sending, the names of all senders.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import time

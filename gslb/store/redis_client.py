@@ -1,12 +1,10 @@
 """What all clients of a Redis share: timeouts, recovery from failures, and their explanation."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import time
 from collections.abc import Awaitable
-from typing import Any, TypeVar
+from typing import Any
 
 from redis.exceptions import TimeoutError as RedisTimeoutError
 
@@ -70,8 +68,6 @@ _EXPLANATIONS = {
 }
 _HANG_UP = re.compile("reset by peer|closed by server|Connection lost|Broken pipe|_ALERT_")
 
-T = TypeVar("T")
-
 
 class RedisEndpoint:
     """The base class of everything that talks to one Redis.
@@ -116,7 +112,7 @@ class RedisEndpoint:
         """
         self._connector.reconnect()
 
-    async def _with_timeout(self, exchange: Awaitable[T]) -> T:
+    async def _with_timeout[T](self, exchange: Awaitable[T]) -> T:
         """Await an exchange, with a timeout for this Redis's distance. Raises StoreUnavailable."""
         if self.round_trip.seconds is None:
             limit = "connect timeout"
@@ -134,7 +130,7 @@ class RedisEndpoint:
         self.round_trip.add(time.monotonic() - started)
         return result
 
-    async def _within(self, timeout_s: float, limit: str, exchange: Awaitable[T]) -> T:
+    async def _within[T](self, timeout_s: float, limit: str, exchange: Awaitable[T]) -> T:
         """Await an exchange for a fixed time. `limit` is its name in the error.
 
         An exchange includes parsing the reply. A reply of an unexpected type can raise any

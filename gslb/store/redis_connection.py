@@ -11,8 +11,6 @@ sentinel-clients), except for its ROLE command, which the documented ACL doesn't
 refuses the first write instead, and then the next Sentinel is asked.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl
@@ -217,8 +215,7 @@ class _Connection(Connection):
         **options: Any,
     ) -> None:
         super().__init__(
-            # The callers have a timeout. That of redis-py can lose cancellations before Python 3.12.
-            socket_timeout=None,
+            socket_timeout=None,  # the callers have a timeout
             retry=Retry(NoBackoff(), 0),  # the callers retry, too
             driver_info=None,  # CLIENT SETINFO would cost a round trip
             **options,

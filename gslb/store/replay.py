@@ -9,13 +9,11 @@ whose heartbeats arrive later and later, has to answer again.
 The wall clocks are compared as well. A wrong clock causes an alert, but is no reason to ignore a node.
 """
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections.abc import Callable
 from dataclasses import replace
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from gslb.model.identifiers import NodeId
 from gslb.store.encoding import NODES_MAX, Heartbeat
@@ -31,8 +29,6 @@ HURRY_BURST = 20
 HURRY_INTERVAL_S = 5.0
 SENDER_S = 15.0  # the clock of a sender without new heartbeats for this time is ignored
 EVERYBODY = "*"  # challenged by a node that has just started
-
-T = TypeVar("T")
 
 
 class _Sender(NamedTuple):
@@ -171,7 +167,7 @@ class ReplayGuard:
         return -median_s, -nearest_plausible_s
 
 
-def _put(table: dict[str, T], node: str, entry: T) -> None:
+def _put[T](table: dict[str, T], node: str, entry: T) -> None:
     """Set an entry. A full table loses the one that was set longest ago."""
     table.pop(node, None)
     table[node] = entry

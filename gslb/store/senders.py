@@ -5,8 +5,6 @@ region node may report its view of other regions, but may set overrides only for
 trust what passes this check: see SECURITY.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

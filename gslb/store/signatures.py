@@ -9,8 +9,6 @@ configuration has `node_keys`. They keep the hash: it rejects a forgery a hundre
 nodes that don't have `node_keys` yet depend on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from hashlib import blake2b
 from hmac import compare_digest
@@ -166,6 +164,6 @@ def is_valid_signature(public_key: bytes, signature: bytes, message: bytes) -> b
 
     try:
         ed25519.Ed25519PublicKey.from_public_bytes(public_key).verify(signature, message)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True

@@ -4,8 +4,6 @@ A decision that must be saved first delays only itself. If a write takes 12 s, a
 successor of a replaced primary and a dynamic update wait for it, but a failover or a drain doesn't.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Generates the keys with which nodes sign their reports, and the tokens of operators."""
 
-from __future__ import annotations
-
 import base64
 import secrets
 from dataclasses import dataclass

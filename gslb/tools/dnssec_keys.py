@@ -1,7 +1,5 @@
 """Creates DNSSEC keys and writes key rings, for `gslb dnssec`. Nodes never do either."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -3,8 +3,6 @@
 On a running host, it updates the secrets. The configuration is then left to ``gslb apply``.
 """
 
-from __future__ import annotations
-
 import contextlib
 import grp
 import os

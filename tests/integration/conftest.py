@@ -1,7 +1,5 @@
 """These tests run on uvloop, as gslb does, but with a clock that a busy machine doesn't disturb."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -6,8 +6,6 @@ after the loss; and `failover.webp`, an animation in which the region is slow an
 docs/failover.webp.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import re

@@ -1,7 +1,5 @@
 """Programs that a test can add to a cluster: applications and a DNS resolver."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

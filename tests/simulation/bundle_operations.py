@@ -1,7 +1,5 @@
 """The operators of a scenario who use `gslb apply`, and an attacker who sends bundles of their own."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Sets up a simulated cluster for `gslb apply`."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Iterator, Mapping

@@ -4,8 +4,6 @@ It validates a challenge as strictly as possible: from the answer until the resu
 is running must serve the TXT record. Like Google and step-ca, it binds an external key to one account.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """The programs that observe the cluster from outside: resolvers and visitors."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ipaddress

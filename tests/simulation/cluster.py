@@ -4,8 +4,6 @@ Tests are ordinary, synchronous code. Virtual time passes only while they wait: 
 a command, or a blocking socket.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -15,7 +13,7 @@ import traceback
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from click.testing import CliRunner, Result
 from fakeredis._socket import FakeSocket
@@ -59,9 +57,6 @@ from tests.simulation.trace import (
     Trace,
 )
 from tests.support.config.config_file import ConfigFile
-
-T = TypeVar("T")
-P = TypeVar("P", bound=Program)
 
 CLIENTS = "clients"  # the host on which the test itself runs
 RECEIVER = "webhook"
@@ -166,7 +161,7 @@ class Cluster:
         """Let the cluster run."""
         self._loop.run_until(lambda: False, duration_s)
 
-    def until(self, condition: Callable[[], T], within_s: float, poll_s: float = POLL_S) -> T:
+    def until[T](self, condition: Callable[[], T], within_s: float, poll_s: float = POLL_S) -> T:
         """Let the cluster run until `condition` returns a true value, and return that.
 
         Raises:
@@ -199,7 +194,7 @@ class Cluster:
             self.log(f"start {name}")
             self.programs[name].start()
 
-    def add(self, name: str, program: Callable[[Host], P], host_address: str = "") -> P:
+    def add[P: Program](self, name: str, program: Callable[[Host], P], host_address: str = "") -> P:
         """Give a host a program in place of its own, or add such a host. It doesn't start yet."""
         if name not in network.hosts:
             network.add_host(name, host_address, self.topology.site_of(name))

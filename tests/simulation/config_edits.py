@@ -1,7 +1,5 @@
 """Changes to the operator's configuration of a simulated cluster that several tests need."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Mapping
 from pathlib import Path

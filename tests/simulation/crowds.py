@@ -3,8 +3,6 @@
 A scenario has ten thousand requests or so, and so these clients use no HTTP library.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

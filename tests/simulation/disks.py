@@ -3,8 +3,6 @@
 This also records each change of a file that a running node makes outside a thread (rule 26).
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

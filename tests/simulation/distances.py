@@ -1,7 +1,5 @@
 """The round trips between the sites of a cluster."""
 
-from __future__ import annotations
-
 import itertools
 from functools import cache
 

@@ -1,7 +1,5 @@
 """Plays one disturbance, and returns what was observed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy

@@ -4,8 +4,6 @@ The cluster has the default settings, and each region keeps its own logins. Each
 such as `database:60:manual:static=4`: the fault, its seconds, and the attributes of a `Disturbance`.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import random

@@ -1,7 +1,5 @@
 """Live drills of dublin in untidy but healthy clusters: `--drill SEED...`. None should fail."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Dynamic updates (RFC 2136) in a simulated cluster, with dnspython's messages."""
 
-from __future__ import annotations
-
 import socket
 
 import dns.message

@@ -1,7 +1,5 @@
 """An event loop that never waits, and the replacements for what makes a run unrepeatable."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import heapq

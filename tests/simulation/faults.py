@@ -1,7 +1,5 @@
 """Injects the faults of a scenario. They run in the event loop, so no command delays them."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Iterator
 

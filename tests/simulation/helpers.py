@@ -1,7 +1,5 @@
 """Changes to the configuration, and questions to the nodes, that several simulated tests need."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """HTTP clients for simulated tests: with any method, with cookies, with a WebSocket, or constant."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.client

@@ -1,7 +1,5 @@
 """What must be true of the alerts that the webhook receives."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.simulation.invariant_steering import stall_s

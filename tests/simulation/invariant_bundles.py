@@ -1,7 +1,5 @@
 """Invariants about `gslb apply`. `cluster_converges` checks that all nodes end with one bundle."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Iterator

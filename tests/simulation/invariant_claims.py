@@ -1,7 +1,5 @@
 """Invariants about claimed names. `ChangingClaims` in watchers.py makes the claims."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.simulation.distances import travel_s

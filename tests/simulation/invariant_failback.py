@@ -1,7 +1,5 @@
 """Invariants about the service with `failback: manual` (rule 6). Its regions are in their order."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Invariants about AAAA answers. Those about A answers give broken IPv6 no excuse."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

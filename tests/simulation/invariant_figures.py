@@ -4,8 +4,6 @@ A figure covers some seconds that ended at an unknown, recent time. So the ledge
 and the most that is true for any such window, and the figure must lie between them.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterator
@@ -198,7 +196,7 @@ def _figures(
         return windows
 
     def share(parts: list[Range], rests: list[Range]) -> Range:
-        true = _hull(list(map(Range.share_beside, parts, rests)))
+        true = _hull(list(map(Range.share_beside, parts, rests, strict=False)))
         return Range(true.least - SHARE_TOLERANCE, true.most + SHARE_TOLERANCE)
 
     totals = {

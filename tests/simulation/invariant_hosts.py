@@ -1,7 +1,5 @@
 """Invariants about firewalls, which matter most if an edge shares a region's host (rule 5)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.simulation.distances import travel_s

@@ -1,7 +1,5 @@
 """Rule 27: no request for a `leader` service reaches a region that its node knows to be a standby."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

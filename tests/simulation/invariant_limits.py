@@ -1,7 +1,5 @@
 """Invariants about built-in limits and leaks: rules 10 and 14 of gslb/RULES.md."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """The invariant about regions with several nodes (rule 33)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

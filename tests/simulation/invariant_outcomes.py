@@ -1,7 +1,5 @@
 """What must be true of every load scenario."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterator, Mapping

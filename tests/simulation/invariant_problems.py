@@ -4,8 +4,6 @@ The first step of a scenario is a single fault until the next step begins. Just 
 that the fault doesn't touch is asked for its problems, and runs their commands.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Most of them hold only while certain faults are absent. `Faults` answers such questions.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Container, Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Invariant 3: the verdict of `gslb status` agrees with what the clients got, or says "unknown"."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import re
@@ -43,7 +41,7 @@ def observe_verdicts(cluster: Cluster, _: Scenario) -> Iterator[float]:
             continue
         try:
             status = cluster.status(node)
-        except (NodeRefused, NodeUnreachable):
+        except NodeRefused, NodeUnreachable:
             continue
         cluster.trace.verdicts.append(verdict_of(cluster, status))
 

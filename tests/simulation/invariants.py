@@ -1,10 +1,7 @@
 """What must be true of every run. Each invariant yields a description of each violation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from tests.simulation import (
     invariant_alerts,
@@ -24,7 +21,6 @@ from tests.simulation.invariant_verdict import verdicts_are_true
 from tests.simulation.scenario import PLANNED, WARM_UP_S, WITH_BUNDLES, Scenario
 from tests.simulation.trace import Trace
 
-S = TypeVar("S")
 Invariant = Callable[[Scenario, Trace], Iterator[str]]
 
 
@@ -97,7 +93,7 @@ def violations(scenario: Scenario, trace: Trace) -> list[Violation]:
     return check(INVARIANTS, scenario, trace)
 
 
-def check(
+def check[S](
     invariants: Iterable[Callable[[S, Trace], Iterator[str]]], scenario: S, trace: Trace
 ) -> list[Violation]:
     examples = {invariant.__name__: list(invariant(scenario, trace)) for invariant in invariants}

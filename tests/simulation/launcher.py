@@ -1,7 +1,5 @@
 """Turns a process into the parent of simulations, each of which runs in a fork of it."""
 
-from __future__ import annotations
-
 import gc
 import importlib
 import os
@@ -12,11 +10,8 @@ import traceback
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import TypeVar
 
 from tests.simulation import event_loop
-
-T = TypeVar("T")
 
 
 class SimulationCrashed(Exception):
@@ -35,12 +30,12 @@ def load_simulator() -> None:
     importlib.import_module("tests.support.proxy.request_phases").enforce_placements()
 
 
-def run_forked(simulation: Callable[[Path], T]) -> T:
+def run_forked[T](simulation: Callable[[Path], T]) -> T:
     """Call `simulation` with an empty directory in a child process, and return its result."""
     return _fork(simulation)()
 
 
-def run_all_forked(simulations: Iterable[Callable[[Path], T]]) -> Iterator[T]:
+def run_all_forked[T](simulations: Iterable[Callable[[Path], T]]) -> Iterator[T]:
     """Run each like `run_forked`, one on each core, and yield the results in their order."""
     running = deque[Callable[[], T]]()
     for simulation in simulations:
@@ -50,7 +45,7 @@ def run_all_forked(simulations: Iterable[Callable[[Path], T]]) -> Iterator[T]:
     yield from (wait() for wait in running)
 
 
-def _fork(simulation: Callable[[Path], T]) -> Callable[[], T]:
+def _fork[T](simulation: Callable[[Path], T]) -> Callable[[], T]:
     """Start a child process, and return a function that waits for its result."""
     folder = tempfile.TemporaryDirectory(prefix="gslb-simulation-")
     result = Path(folder.name) / "result.pickle"

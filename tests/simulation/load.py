@@ -1,7 +1,5 @@
 """Plays one load scenario, and returns what was observed."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Scenarios in which crowds load servers of finite capacity: some with names, and random ones."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, fields, replace
 

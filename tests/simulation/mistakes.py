@@ -4,8 +4,6 @@ For example, all three regions get the port 8080, while dublin has no clients. T
 requests may fail in one region at most, and afterwards all must succeed again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

@@ -6,8 +6,6 @@ Between sites, production uses TLS, so a plain connection waits for the round tr
 The sockets of simulated programs never block. Those of a test do: while it waits, the cluster runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import errno

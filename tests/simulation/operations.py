@@ -1,11 +1,8 @@
 """The operator of a scenario, who uses gslb's real commands as the documentation says."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Generator, Iterator
-from typing import TypeVar
 
 from gslb.admin import client
 from gslb.control.rollout.models import ConfigurationState, RolloutStatus
@@ -15,9 +12,8 @@ from tests.simulation.processes import clock
 from tests.simulation.scenario import BREAK_GLASS, EXPIRES, OVERRIDES, Action, Step
 from tests.simulation.trace import NEAREST, Command
 
-T = TypeVar("T")
 # Synchronous code that yields how many seconds it wants to sleep. Others run in that time.
-Activity = Generator[float, None, T]
+type Activity[T] = Generator[float, None, T]
 
 RETRY_S = 2.0
 TTL_S = 10.0  # the default of `ttl.max`

@@ -1,7 +1,5 @@
 """What the crowds got in a run, and what they could have got at best."""
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections import Counter, defaultdict

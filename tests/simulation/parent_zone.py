@@ -1,7 +1,5 @@
 """The servers of com, which delegate example.com with referrals and glue."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

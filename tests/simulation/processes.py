@@ -4,8 +4,6 @@ All code runs in one event loop. A context variable, which asyncio passes on to 
 and reader, says which simulated process it belongs to.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 from collections.abc import Coroutine

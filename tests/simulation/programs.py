@@ -1,7 +1,5 @@
 """The programs on the simulated hosts: gslb's nodes, servers, Redis and a webhook receiver."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars
@@ -15,7 +13,6 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import fakeredis
 from aiohttp import web
@@ -36,8 +33,6 @@ from gslb.tools.demo.embedded_store import FakeRedisProtocol
 from tests.simulation.network import SimulatedSocket, network
 from tests.simulation.processes import Host, Process, clock
 from tests.simulation.trace import WRITE_FIELD, Execution, Notification, Trace
-
-T = TypeVar("T")
 
 HTTP_PORT = 80
 REDIS_PORT = 6379
@@ -155,7 +150,7 @@ class Node(Program):
         self.process.blocking_writes = self.blocking_writes
         self._variables = contextvars.copy_context()
 
-    def call(self, function: Callable[[], T]) -> T:
+    def call[T](self, function: Callable[[], T]) -> T:
         """Call a function as a part of the running node."""
         return self._variables.run(function)
 

@@ -12,8 +12,6 @@
 They never look into a node. Each kind of scenario says in its `Terms` what it has done to the cluster.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator

@@ -3,8 +3,6 @@
 Each test gets a forked process with a pytest of its own, so it can use fixtures and plain asserts.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import io

@@ -3,8 +3,6 @@
 Tests compare a new run with the recordings of earlier versions, so only ever add to the scenario.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """What a version of gslb sends, stores and prints. See tests/recordings/README.md."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -6,8 +6,6 @@ with four workers is dead for 40 s, and its neighbour has two. All failures unti
 repair count, in both regions. The regions are small, because each request costs CPU time.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """A scenario: the size of a cluster, and the faults and operations that it goes through."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Plays scenarios one after another, and shrinks those that violate an invariant."""
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import json

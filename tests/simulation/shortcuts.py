@@ -1,7 +1,5 @@
 """Saves CPU time in the simulator without changing what the nodes do or see."""
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 from functools import cache

@@ -1,7 +1,5 @@
 """A signed zone with its surroundings: the parent zone, a secondary, resolvers and an operator."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

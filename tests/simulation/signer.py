@@ -1,15 +1,10 @@
 """Runs the signer's jobs inside the simulator, which has no child processes."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import TypeVar
 
 from gslb.control.dns.dnssec.jobs import OpenZones, SigningJob
 
 JOB_S = 0.02  # so that queries and other events can come between a change and its signatures
-
-T = TypeVar("T")
 
 
 class InlineSigner:
@@ -18,7 +13,7 @@ class InlineSigner:
     def __init__(self, *_: float) -> None:
         self._open_zones: OpenZones = {}
 
-    async def run(self, job: SigningJob[T]) -> T:
+    async def run[T](self, job: SigningJob[T]) -> T:
         await asyncio.sleep(JOB_S)
         return job.run(self._open_zones)
 

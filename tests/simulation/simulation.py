@@ -5,8 +5,6 @@ are activities: generators that the driver runs in turn, outside the event loop.
 takes long, so the driver continues with the other activities whenever that command sleeps.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import itertools

@@ -4,8 +4,6 @@ Every rule is judged on all rows at once, in both directions: users must leave a
 them, and must stay in one that serves them. situations_page.py turns the results into a page.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ the random phases of its checks, and with them most figures by a little. That wo
 that a reviewer has to read.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import math

@@ -1,7 +1,5 @@
 """The size of a simulated cluster, the names of its hosts, and where they are."""
 
-from __future__ import annotations
-
 import string
 from dataclasses import dataclass
 

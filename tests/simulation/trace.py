@@ -4,8 +4,6 @@
 promises.py judges a run.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Kubernetes watchers: gslb's real publisher, with claims from a test instead of an API server."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The application of the disturbances: pages that need a database, and what doesn't need it."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

@@ -22,8 +22,6 @@ References:
     Karger et al., STOC 1997.
 """
 
-from __future__ import annotations
-
 import zlib
 from array import array
 from bisect import bisect_left

@@ -12,8 +12,6 @@ changes a weight, nearly all clients move, as with nginx; with consistent_hash, 
 pick is this hash and a binary search. Building is O(n): about a millisecond for 10,000 servers.
 """
 
-from __future__ import annotations
-
 import zlib
 from bisect import bisect_right
 from dataclasses import dataclass

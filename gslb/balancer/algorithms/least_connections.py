@@ -3,8 +3,6 @@
 The picker is in balancer/selection/least_loaded.py.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from gslb.balancer.selection.algorithm import ALGORITHMS

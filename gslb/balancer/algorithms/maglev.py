@@ -10,8 +10,6 @@ References:
     Envoy's maglev_lb, for the weights.
 """
 
-from __future__ import annotations
-
 import zlib
 from array import array
 from collections.abc import Iterable

@@ -17,8 +17,6 @@ Three rules avoid known bugs of other implementations:
   out of use.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container
 from dataclasses import dataclass

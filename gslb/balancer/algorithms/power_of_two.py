@@ -8,8 +8,6 @@ References:
     Mitzenmacher: The power of two choices in randomized load balancing, IEEE TPDS 12(10), 2001.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from dataclasses import dataclass
 

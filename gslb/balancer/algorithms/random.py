@@ -4,8 +4,6 @@ It keeps no state, and workers need not agree. The shares are accurate over many
 over a few. The random numbers come from balancer/selection/weighted_sampler.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from dataclasses import dataclass
 from typing import ClassVar

@@ -17,8 +17,6 @@ References:
     Wang, Ravishankar: Hash-based virtual hierarchies, Computer Networks 2009, for the tree.
 """
 
-from __future__ import annotations
-
 import math
 import zlib
 from array import array

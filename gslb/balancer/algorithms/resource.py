@@ -11,8 +11,6 @@ new weight applies from the server's next turn, so nothing has to be rebuilt. A 
 most once in WEIGH_INTERVAL_S, and weights are clamped, so the next turn is never far away.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 import zlib

@@ -3,8 +3,6 @@
 The picker is in balancer/selection/smooth_round_robin.py.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

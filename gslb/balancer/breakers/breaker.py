@@ -13,8 +13,6 @@ began, and `pool_breakers.py` checks it, so requests that began before a change 
 it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from gslb.balancer.breakers.failure_window import FailureWindow

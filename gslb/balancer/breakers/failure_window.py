@@ -4,8 +4,6 @@ The same rule applies to a worker's own requests (`outcomes.py`) and, in control
 workers (`breaker.py`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 

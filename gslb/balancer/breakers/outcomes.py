@@ -6,8 +6,6 @@ breaker (see failure_window.py), this worker takes the server out at once, as fa
 and reports why. Control sums the reports of all workers, and decides.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from dataclasses import dataclass
 

@@ -12,8 +12,6 @@ connection, if the request crashes servers that restart at once. So only `max_op
 open. Beyond that, failures are ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Accounts for the memory and the disk space of buffered bodies."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from gslb.common.fair_share import HELD_PER_FREE, exceeds_share

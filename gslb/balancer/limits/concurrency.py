@@ -4,8 +4,6 @@
 of the other workers, so a limit applies to the node (docs/reference/limits.md#concurrency-limits).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from gslb.common.telemetry import Cells

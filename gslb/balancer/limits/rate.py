@@ -7,8 +7,6 @@ to control, which adds it up in Redis, and charges the requests of other nodes t
 slow or missing Redis lets too many requests pass, but never refuses or delays one.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence

@@ -9,8 +9,6 @@ References:
     Cloudflare: How we built rate limiting capable of scaling, 2017.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 _EPSILON = 1e-9

@@ -9,8 +9,6 @@ counter in the same instant, one addition can be lost, which admits a request to
 The table outlives a restart in place. If its layout changes, SIZE_BYTES must change, too.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 from mmap import mmap
 from zlib import crc32

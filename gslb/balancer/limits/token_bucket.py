@@ -7,8 +7,6 @@ tokens moves the time by n / rate. This is exact: in any time t, at most `burst 
 are taken.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 _EPSILON = 1e-9  # tokens: a rounding error must not refuse a request

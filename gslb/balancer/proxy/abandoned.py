@@ -11,8 +11,6 @@ A stream of HTTP/2 can't be closed in this way, and neither can our TLS transpor
 server is worth more than counting exactly, and the slot is free at once.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from gslb.balancer.proxy.phases import REQUEST_SENT, WAITING

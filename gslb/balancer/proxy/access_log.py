@@ -4,8 +4,6 @@ The checks of services are left out, but only by their signature: the probe toke
 read on the network, and would let a stranger hide any request.
 """
 
-from __future__ import annotations
-
 from gslb.balancer.proxy.exchange import SWITCHING_PROTOCOLS, HttpExchange
 from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.common.metrics import CLIENT_CLOSED

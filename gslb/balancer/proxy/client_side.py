@@ -1,7 +1,5 @@
 """The client's side of a request: who the client is, flow control, its progress, and the end."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from abc import abstractmethod

@@ -10,8 +10,6 @@ Measurements show that it is fast because of these choices:
 - There are no Tasks.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

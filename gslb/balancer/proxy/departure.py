@@ -12,8 +12,6 @@ it is busy or has paused the socket. So the times are the kernel's, wherever it 
 `UpstreamRequest.has_stuck_write` takes back one that a silent host hasn't acknowledged.
 """
 
-from __future__ import annotations
-
 import math
 
 from gslb.http.listeners.client_socket import ClientSocket

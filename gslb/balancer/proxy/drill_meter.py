@@ -4,8 +4,6 @@ The RequestMeter passes its events on to this class. Its own votes lack redirect
 because these would cost time for every request, also when there is no drill.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 

@@ -7,8 +7,6 @@ of its steps.
 The counts are in shared memory, so each limit applies to the node as a whole.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

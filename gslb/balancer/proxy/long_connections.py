@@ -23,8 +23,6 @@ with 0.9, and leaves with 0.6. The turn of 0.3 hasn't come yet. If the share ris
 below it are forgotten.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 

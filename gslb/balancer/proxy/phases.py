@@ -35,8 +35,6 @@ Before READING_BODY, it may be INTERCEPTED: the head waits while region_retry.py
 After a 101 response, it stays where it is, and a Tunnel takes over its transport.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum, auto
 

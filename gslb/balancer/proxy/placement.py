@@ -35,8 +35,6 @@ This is independent of phases.py, which follows the tries at the servers of one 
 tests check each change against the table (tests/support/proxy/request_phases.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from enum import Enum, auto
 from typing import Literal, NamedTuple

@@ -4,8 +4,6 @@ This module builds the components of the proxy, applies new configurations, chec
 drains connections. The docstring of the package describes the life of a request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -11,8 +11,6 @@ while those of any service are. A region name (`Service.home`) counts as such a 
 while its own region is lost, but control never lists it, only the services that use it.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Collection

@@ -3,8 +3,6 @@
 Nothing else writes responses.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Protocol

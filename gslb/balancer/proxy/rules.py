@@ -4,8 +4,6 @@ A feature that a route doesn't use has no step, and so costs nothing. Steps only
 RequestHandler carries out their verdict.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus

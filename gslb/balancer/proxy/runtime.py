@@ -4,8 +4,6 @@ The proxy's sweep sets the date and the deadlines four times a second, so that n
 compute them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from gslb.balancer.failed_requests import FailureTable

@@ -1,7 +1,5 @@
 """Finds the cells in which a worker counts the requests of each service, by their Host."""
 
-from __future__ import annotations
-
 from gslb.balancer.routing.pool_services import service_of_host
 from gslb.common.metrics import OTHER, SERVICE_RESULTS
 from gslb.common.telemetry import Counters

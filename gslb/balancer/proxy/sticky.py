@@ -1,7 +1,5 @@
 """The steps for sticky sessions. `balancer/sessions/` has the rules that they apply."""
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Callable, Collection, Mapping

@@ -14,8 +14,6 @@ that do need a thread, streams can still occupy all workers of a server. To us, 
 other hang, so we close nothing, and `report_blocking_streams` names the suspicion.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 

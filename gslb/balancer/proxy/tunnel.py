@@ -8,8 +8,6 @@ can't be recognised in the middle of the stream, so the server's frames are foll
 one, by their lengths alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import deque

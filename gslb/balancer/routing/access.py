@@ -5,8 +5,6 @@ which a server may think that it belongs (possible_routes.py). If one of those r
 error, it counts as a rule that denies everyone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import NamedTuple

@@ -4,8 +4,6 @@ They are a fixed response, a traffic split, a rewrite, header edits and request 
 names a pool has no RouteActions. The proxy executes them in balancer/proxy/rules.py.
 """
 
-from __future__ import annotations
-
 from gslb.balancer.routing.fixed_response import FixedResponse
 from gslb.balancer.routing.location import LocationRewrite
 from gslb.balancer.routing.rewrite import (

@@ -4,8 +4,6 @@ CORS refuses nothing. A request from another origin reaches the server as usual,
 then hides the response from the page, because it lacks these fields.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

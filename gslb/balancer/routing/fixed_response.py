@@ -7,8 +7,6 @@ slash, because clients read `//other.example/` and `/\other.example/` as another
 which could otherwise be `.other.example` or `@other.example`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from http import HTTPStatus

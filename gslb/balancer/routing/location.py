@@ -5,8 +5,6 @@
 change of the host name by a redirect of the front door.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from itertools import product

@@ -8,8 +8,6 @@ A challenge is new only if the request needed no login before. So a wrong passwo
 has always had one doesn't count either.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from http import HTTPStatus
 

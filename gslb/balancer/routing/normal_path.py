@@ -6,8 +6,6 @@ few characters stay escaped, so that the normal form is itself a valid path. Ser
 it was received, unless the route rewrites it.
 """
 
-from __future__ import annotations
-
 import re
 
 # `*` is a wildcard in the path of a route. The others would change the meaning of a target.

@@ -10,8 +10,6 @@ servers decode and drop text, but don't invent any. And they begin with its plai
 path can undo its own beginning: see `may_lose_prefix`.
 """
 
-from __future__ import annotations
-
 import re
 from codecs import unicode_escape_decode
 from collections.abc import Container

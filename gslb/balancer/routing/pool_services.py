@@ -1,7 +1,5 @@
 """Maps a region's pools to the services that they serve, by the hosts of the routes and `tcp_pool`."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace

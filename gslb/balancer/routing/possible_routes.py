@@ -13,8 +13,6 @@ Access rules err on the side of a route too many. Limits apply only the first ru
 rare spelling.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import replace

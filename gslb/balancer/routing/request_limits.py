@@ -3,8 +3,6 @@
 Each value is that of the route, or else that of its pool, or else that of the balancer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

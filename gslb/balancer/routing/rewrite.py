@@ -5,8 +5,6 @@ message, belong to one connection, or tell the server where the request came fro
 validation rejects the names in `UNTOUCHABLE_…`. Those of the last kind can be removed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from typing import Any

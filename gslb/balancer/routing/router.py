@@ -7,12 +7,10 @@ Routes that require a value of a header or a parameter, or its beginning, are in
 that value.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from gslb.balancer.routing.normal_path import normal_path
 from gslb.common.patterns import PatternSet, compile_pattern, glob_pattern, is_glob
@@ -21,7 +19,6 @@ from gslb.model import Condition, Route
 
 HOSTS_MAX = 1024  # in the cache of a Router. Clients choose the Host, of at most 261 bytes
 
-T = TypeVar("T")
 
 _Field = tuple[str, bytes]  # the source of a condition, and its name
 
@@ -158,7 +155,7 @@ class _PathIndex:
             yield from same.every()
 
 
-class Router(Generic[T]):
+class Router[T]:
     """The compiled routes of a region's balancer. It is immutable, and each Plan has its own.
 
     Args:

@@ -8,8 +8,6 @@ Tables, SPAA 2005): the highest score -w / ln(h) wins. So all workers agree, and
 moves only as many keys as necessary.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Iterator, Sequence

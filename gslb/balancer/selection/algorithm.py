@@ -8,8 +8,6 @@ A picker asks for more input by its base classes: SharingPicker, ObservingPicker
 Without them, no time is measured, and no response is searched for load reports.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 
 from gslb.balancer.selection.inflight import InflightCounters

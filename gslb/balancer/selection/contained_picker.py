@@ -3,8 +3,6 @@
 Without this, an exception in `update` would also keep the worker from applying a new Status.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 
 from gslb.balancer.selection.algorithm import (

@@ -14,8 +14,6 @@ requests than servers, the bound is one request per server, so two concurrent re
 go to two servers.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from bisect import bisect_right
 from collections.abc import Container

@@ -6,8 +6,6 @@ workers. Workers that check at the same moment may all admit the last request, s
 exceeded by up to workers - 1 requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from gslb.common.telemetry import Cells

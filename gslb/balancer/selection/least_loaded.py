@@ -20,8 +20,6 @@ in turn, and for the one that would be picked. So in a larger pool, it takes a f
 that a server has become less busy.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Container, Iterator
 from itertools import count, cycle, islice

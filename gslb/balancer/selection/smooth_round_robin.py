@@ -14,8 +14,6 @@ EDF scheduler: the first deadline is 0.5 / weight, and a hash breaks ties. The s
 the same, but a heavy server may be picked several times in a row.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 import zlib

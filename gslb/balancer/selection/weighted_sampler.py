@@ -9,8 +9,6 @@ The alias table (Vose, IEEE Trans. Softw. Eng. 17(9), 1991) uses integers, so th
 exact.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Iterable, Sequence

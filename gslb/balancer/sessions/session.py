@@ -10,8 +10,6 @@ tags, the id, two region names, and a keyed BLAKE2b hash of all these. A tag is 
 server's id, so clients can't learn the names of servers.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hmac
@@ -120,7 +118,7 @@ def unseal(value: bytes, secret: bytes, pool: str, old: tuple[bytes, ...] = ()) 
 def _unsealed(value: bytes, secret: bytes, pool: str, old: tuple[bytes, ...]) -> Session | None:
     try:
         decoded = base64.b64decode(value + b"=" * (-len(value) % 4), altchars=b"-_", validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return None
     body = decoded[:-MAC_BYTES]
     mac = decoded[-MAC_BYTES:]

@@ -7,8 +7,6 @@ The proxy calls `find` before it picks a server. When the response arrives, it c
 request without a session, or `learn` if the server has set its session cookie.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ A log declares its fields in the order of their values, each with its conversion
 clients choose pass through `escaped`, so that they can't forge or break a line.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

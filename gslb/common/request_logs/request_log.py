@@ -4,12 +4,10 @@ The event loop collects records and formats them in batches, and a `LogWriter` w
 the disk is full or the reader of a pipe is too slow, lines are dropped and counted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from gslb.common.log_writer import WRITE_BYTES, Batch, LineCells, LogFile, LogWriter
 from gslb.common.tasks import Contained
@@ -45,11 +43,7 @@ class Formatter(Protocol):
         """Format records whose values are concatenated in one list, which may be modified."""
 
 
-Lines = TypeVar("Lines", bound=Formatter)
-Record = TypeVar("Record", bound=tuple[object, ...])  # what the formatter expects
-
-
-class RequestLog(Generic[Lines, Record]):
+class RequestLog[Lines: Formatter, Record: tuple[object, ...]]:
     """Collects the records of one log in one worker, and writes them in the background.
 
     Callers pass each record to ``add``. A timer formats the records in batches, and hands the lines
@@ -181,7 +175,7 @@ class RequestLog(Generic[Lines, Record]):
             self.writer.wait_until_written()
 
 
-def renewed(
+def renewed[Lines: Formatter, Record: tuple[object, ...]](
     log: RequestLog[Lines, Record] | None,
     name: str,
     rule: RequestLogRule | None,

@@ -1,7 +1,5 @@
 """A small DNS client, which queries resolvers in turn over UDP, and over TCP after truncation."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -5,8 +5,6 @@ A network may use any prefix for them. An embedded IPv4 address proves nothing, 
 their real IPv6 addresses in the same way. So the resolver is asked for its prefixes (RFC 7050).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from ipaddress import IPv4Address, IPv6Address, IPv6Network
 

@@ -5,8 +5,6 @@ that uses it, so one crafted message takes many seconds. It also accepts names o
 data that doesn't fill its record, and it refuses the empty records of dynamic updates.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from ipaddress import IPv6Address

@@ -4,8 +4,6 @@ This is for names that gslb itself looks up (control/balancing/servers/dns_looku
 is in edge/dns/.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 

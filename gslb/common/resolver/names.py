@@ -4,8 +4,6 @@ A name that can't be resolved, or no longer has an address, keeps its addresses 
 its DNS may be down while its servers are up. After that, they may belong to someone else.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Mapping
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Compares a parent zone's referral with the configured name servers (RFC 1034 §4.2, RFC 9471)."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Literal, NamedTuple

@@ -1,7 +1,5 @@
 """Compiles a region's `Balancer`: routes, pools, limits and timeouts."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -5,8 +5,6 @@ be validated blocks no other, and a region gets no key for a name that it doesn'
 name that a wildcard covers wherever it is served has none, because CAs limit the number of orders.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
 from hashlib import sha256

@@ -5,8 +5,6 @@ logs and the nearest Redis. Everything is hashed with the cluster's key (BLAKE2b
 a reader of the store can't guess a short secret.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Iterator, Mapping

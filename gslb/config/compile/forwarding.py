@@ -1,7 +1,5 @@
 """Compiles the front door's proxy, whose servers are regions."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace

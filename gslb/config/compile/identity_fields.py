@@ -5,8 +5,6 @@ path, and by whichever Host the request has come. So they are removed on all rou
 same hosts as a route with that sign-on, and on all routes to the same pools.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 

@@ -4,8 +4,6 @@ Equal configurations give equal Plans on every node. The configuration is alread
 only possible error is an unknown name of a region or an edge.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from collections.abc import Collection, Iterable, Mapping

@@ -1,7 +1,5 @@
 """Compiles region failover: a region's services, restricted to the other regions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Literal

@@ -6,8 +6,6 @@ So a browser that was redirected to a region fails over by itself. A name that h
 CNAME record in the zone, even through a wildcard, is answered from that record instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from urllib.parse import urlsplit

@@ -5,8 +5,6 @@ host if the configuration gives them the same key in `node_keys`, or the same ad
 the addresses on which it listens, and those of the name server that is named after it.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator

@@ -10,8 +10,6 @@ The texts are never written to files: a node loads them from memory (texts.py). 
 bundle can overwrite anything.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import time

@@ -1,7 +1,5 @@
 """Collects the texts for a bundle on the operator's host, and refuses what it must not contain."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -10,8 +10,6 @@ names a file that the node doesn't use now, or an installation replaces the file
 of its own routes, which would otherwise admit nobody.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace

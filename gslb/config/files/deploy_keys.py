@@ -5,8 +5,6 @@ trusts in `deploy.pub` beside its gslb.yaml, one on each line. That file is neve
 so a bundle can't change who may sign the next one.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import re

@@ -1,7 +1,5 @@
 """Converts pydantic's errors to problems with file, line and remedy, and removes invalid values."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from typing import Any, get_args, get_origin

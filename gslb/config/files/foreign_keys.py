@@ -1,7 +1,5 @@
 """Says what gslb has in place of a key of nginx, HAProxy, Caddy or Traefik."""
 
-from __future__ import annotations
-
 _OTHERS = "see docs/howto/coming-from.md#what-gslb-leaves-to-others"
 
 # The keys in each group share a remedy.

@@ -1,7 +1,5 @@
 """Finds characters that come with text from web pages and word processors, and look like others."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 

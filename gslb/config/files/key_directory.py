@@ -1,7 +1,5 @@
 """Reads the directory with the DNSSEC keys. It never opens a private key: only the signer does."""
 
-from __future__ import annotations
-
 import json
 import os
 import stat
@@ -44,7 +42,7 @@ class KeyDirectory:
         except OSError as error:
             remedy = f"{COPY_AGAIN}; if the zone has no key yet, run `gslb dnssec init {zone}`"
             raise key_error(path, f"can't read the key ring: {error.strerror}", remedy) from None
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise key_error(path, "the key ring is damaged") from None
         if ring.zone != zone:
             raise key_error(path, f"this is the key ring of {ring.zone!r}, not of {zone}")

@@ -4,8 +4,6 @@ They are secrets, like the keys of certificates: only a region's own hosts need 
 contents are no part of a Config, a revision or a Plan.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from gslb.config.schema.config import Config

@@ -1,7 +1,5 @@
 """The revisions of a node, saved in its state directory. control/rollout/transitions.py changes them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple

@@ -1,10 +1,7 @@
 """The inputs of validation: a parsed file with its model, and which keys to check."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.cluster import ClusterFile
@@ -13,8 +10,6 @@ from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection, RouteSettings
 from gslb.config.schema.service_routes import HttpSection
 from gslb.model.keys import Section
-
-S = TypeVar("S", bound=Section)
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +40,7 @@ class RouteList:
 
 
 @dataclass(slots=True)
-class Source(Generic[S]):
+class Source[S: Section]:
     """A parsed file and its model, which is None if the file has too many errors.
 
     ``region``, ``pools``, ``zones`` and ``limits`` are the names as written in the file. They

@@ -4,8 +4,6 @@ They are kept after reading, so that a node can use them again when the files on
 Secrets, certificates and databases are not included: they are always read from disk.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -6,8 +6,6 @@ lines and to be strict: tags and duplicate keys are errors, keys are always text
 multiply the size of a file.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator
@@ -233,7 +231,7 @@ def read(file: str, data: bytes) -> Document:
         # After an error, parse the file again with our pure one, which gives better messages.
         try:
             tree = _Builder(document, _default_events(text)).document()
-        except (YAMLError, ValueError):
+        except YAMLError, ValueError:
             document = Document(file, YamlMapping(1))
             tree = _Builder(document, _pure_events(text)).document()
     except _FatalError as error:

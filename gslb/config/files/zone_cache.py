@@ -4,8 +4,6 @@ A reload then compiles only the zones that changed, and a restart finds the othe
 stored in one file in ``$CACHE_DIRECTORY``, which systemd sets, or else in the state directory.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads the master file of a zone, and the files that it includes."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Converts names in a zone to absolute, lower-case names without the trailing dot."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Container, Iterable
 

@@ -1,7 +1,5 @@
 """The schema of `acme`: the certificate authority for `certificates: auto`."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The schema of alerts: rules and receivers. See docs/howto/alerts.md."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal, get_args

@@ -1,7 +1,5 @@
 """The schema of `auth`."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Literal
 

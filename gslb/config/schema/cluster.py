@@ -1,7 +1,5 @@
 """The schema of `gslb.yaml`, the file for all nodes."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Any, Literal
 

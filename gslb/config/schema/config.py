@@ -5,8 +5,6 @@ JSON, so text is never converted to a number. The description of each field appe
 docs/reference/configuration.md, which config/reference.py generates.
 """
 
-from __future__ import annotations
-
 from pydantic import Field, InstanceOf
 
 from gslb.config.schema.cluster import ClusterFile

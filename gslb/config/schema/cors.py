@@ -1,9 +1,7 @@
 """The schema of `cors`."""
 
-from __future__ import annotations
-
 import re
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from annotated_types import MaxLen, MinLen
 from pydantic import AfterValidator, Field, Strict, model_validator
@@ -68,7 +66,8 @@ class CorsSection(Section):
 
     def rule(self) -> CorsRule | None:
         """Return None for `cors: none`."""
-        return CorsRule(**dict(self) | {"methods": self.methods or ()}) if self.origins else None
+        values: dict[str, Any] = dict(self, methods=self.methods or ())
+        return CorsRule(**values) if self.origins else None
 
 
 Cors = Annotated[

@@ -1,7 +1,5 @@
 """The schema of error pages. Their files are part of the configuration, like zone files."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Annotated

@@ -1,7 +1,5 @@
 """The schema of rate limits and concurrency limits. See docs/reference/limits.md."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal, Self
 
 from annotated_types import Ge, Le

@@ -1,7 +1,5 @@
 """The schema of listeners and request logs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,11 +1,9 @@
 """The schema of the conditions that a route matches."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Annotated, Any, TypedDict, TypeVar
+from typing import Annotated, Any, TypedDict
 
 from annotated_types import MaxLen, MinLen
 from pydantic import AfterValidator, Field, PlainValidator
@@ -17,8 +15,6 @@ from gslb.config.schema.plugins import refusal_at, suggest
 from gslb.model import Condition
 from gslb.model.keys import Hint, Section, WrittenAs, check_length, refusal
 from gslb.model.types import HOST_NAME_MAX, URL_MAX, FieldName, Name, host_name
-
-T = TypeVar("T")
 
 ALTERNATIVES_MAX = 100  # hosts or paths in one `match`
 METHODS_MAX = 16
@@ -93,7 +89,7 @@ def _parse_host(value: object) -> str:
     return _validate_host_pattern(value)
 
 
-def _one_or_list(parse: Callable[[object], T]) -> PlainValidator:
+def _one_or_list[T](parse: Callable[[object], T]) -> PlainValidator:
     """Create a validator that returns a tuple for a single value or a list of different ones."""
 
     def validate(value: object) -> tuple[T, ...]:

@@ -4,13 +4,11 @@ The options are validated against the fields of the plug-in's dataclass, so a ne
 code here.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import difflib
 import json
 from collections.abc import Collection, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import ValidationError
 from pydantic_core import InitErrorDetails, PydanticCustomError
@@ -27,7 +25,6 @@ KNOWN_SHOWN_MAX = 20
 SIMILARITY_MIN = 0.6  # difflib's default
 
 KeyPath = tuple[str | int, ...]  # the keys and indexes that lead to a value in a file
-C = TypeVar("C", HealthCheck, CheckRule)
 
 
 def suggest(word: str, choices: Iterable[str], prefix: str = "") -> str:
@@ -152,7 +149,9 @@ def build(
     return plugin
 
 
-def build_check(cls: type[C], value: Mapping[str, object], context: Any = None) -> C:
+def build_check[C: (HealthCheck, CheckRule)](
+    cls: type[C], value: Mapping[str, object], context: Any = None
+) -> C:
     """Build a ``cls`` from a mapping with its own keys, a check's ``type`` and the check's options.
 
     Raises:

@@ -1,7 +1,5 @@
 """The schema of pools and servers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import astuple, replace

@@ -1,7 +1,5 @@
 """The schema of a region's file."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import Annotated, Any, Literal

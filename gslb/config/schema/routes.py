@@ -1,7 +1,5 @@
 """The schema of routes: what happens to the requests that they match."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

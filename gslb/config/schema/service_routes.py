@@ -1,7 +1,5 @@
 """The schema of a service's `http`, and the routes that each of its regions gets from it."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from annotated_types import MaxLen, MinLen
@@ -76,7 +74,7 @@ class HttpSection(RouteSettings):
         return tuple(
             ServiceRoute.model_construct(
                 route.model_fields_set,
-                **dict(route) | self._inherited_by(route) | {"match": route.match.on(service)},
+                **dict[str, Any](route, **self._inherited_by(route), match=route.match.on(service)),
                 service=service,
                 service_access=access,
             )

@@ -1,13 +1,11 @@
 """The schema of the names that edges answer for: steered services, and the records of zones."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Annotated, Any, Literal, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, TypedDict
 
 from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import AfterValidator, Field, PlainValidator, Strict, model_validator
@@ -557,10 +555,9 @@ class UpdateKeySection(Section):
     )
 
 
-Key = TypeVar("Key", bound=SecondarySection | UpdateKeySection)
-
-
-def different_keys(keys: tuple[Key, ...]) -> tuple[Key, ...]:
+def different_keys[Key: SecondarySection | UpdateKeySection](
+    keys: tuple[Key, ...],
+) -> tuple[Key, ...]:
     """Reject two keys with the same name."""
     names = [entry.key for entry in keys if entry.key is not None]
     if len(names) != len(set(names)):

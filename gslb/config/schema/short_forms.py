@@ -4,8 +4,6 @@ They are written out before a file is validated. So all later steps see only the
 error in one has the line of the short form.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import is_dataclass
 from functools import cache

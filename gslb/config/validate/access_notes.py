@@ -5,8 +5,6 @@ it is meant to protect, and ask the proxy's router which routes match that. This
 mistakes, but doesn't prove that there are no others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import replace
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Checks what `certificates: auto` needs, and explains why a name can't get its certificate."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from urllib.parse import urlsplit

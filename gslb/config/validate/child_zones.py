@@ -1,7 +1,5 @@
 """Checks the DS records that a signed zone has for our own zones below it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from gslb.config.files.key_directory import KeyDirectory

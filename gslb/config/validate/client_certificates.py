@@ -3,8 +3,6 @@
 Only ``gslb check`` and ``gslb plan`` report this.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from gslb.config.files.source import Source

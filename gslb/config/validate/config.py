@@ -4,8 +4,6 @@ Each check uses the valid parts of a file, so that one error doesn't hide anothe
 builds the `Config`.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import itertools
 from collections.abc import Collection, Iterable, Mapping, Sequence

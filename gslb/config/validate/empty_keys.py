@@ -3,8 +3,6 @@
 In YAML, `tls:` is `tls: null`, which is the same as no `tls` at all. An explicit `null` is accepted.
 """
 
-from __future__ import annotations
-
 from typing import Any, Literal, get_args, get_origin
 
 from pydantic.fields import FieldInfo

@@ -1,7 +1,5 @@
 """Reports error pages that browsers would show with wrong characters."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from gslb.config.files.source import Source, all_route_lists

@@ -3,8 +3,6 @@
 gslb can't know whether they suit the application, so writing any choice ends the note.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from gslb.balancer.own_address import is_loopback

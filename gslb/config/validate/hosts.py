@@ -4,8 +4,6 @@ Without one, clients would get 404 in this region while all its health checks pa
 check`` and ``gslb plan`` report this.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from urllib.parse import urlsplit

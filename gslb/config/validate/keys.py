@@ -3,8 +3,6 @@
 These checks are optional, since the key files of a region's nodes are usually not on other hosts.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ Also checks that no route or limit relies on the user's identity, which is known
 Only ``gslb check`` and ``gslb plan`` report this.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from urllib.parse import urlsplit

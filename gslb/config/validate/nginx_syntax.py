@@ -4,8 +4,6 @@ Examples are `$1` in a redirect, and `syslog:…` as the file of a log. Other do
 in `/odata/$metadata`, so only names like those of nginx's variables count.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 

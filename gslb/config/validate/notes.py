@@ -1,7 +1,5 @@
 """The notes of ``gslb check``: settings that are valid, but probably not intended."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator
 from urllib.parse import urlsplit

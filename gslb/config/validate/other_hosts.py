@@ -4,8 +4,6 @@ Forwarding never changes which route a request is for (balancer/proxy/regions/si
 of these hosts don't fail over, which their operator may expect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 

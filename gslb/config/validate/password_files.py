@@ -1,7 +1,5 @@
 """Checks the htpasswd files that routes name, on a host that has them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from gslb.config.files.password_files import read_password_file

@@ -5,8 +5,6 @@ Only ``gslb check`` and ``gslb plan`` report them. Nodes start anyway, because t
 in front of a listener that the configuration doesn't mention.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -203,7 +201,7 @@ def _certificate_conflict(
             error = error or verification_error(
                 material, read_authorities(ca).pem if ca else None, name
             )
-    except (TlsError, ssl.SSLError):
+    except TlsError, ssl.SSLError:
         # keys.py reports the files that can't be used.
         return None
 

@@ -1,7 +1,5 @@
 """The notes of ``gslb check`` about regions: settings that are valid, but harm clients."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """Rejects the policies ``fence`` and ``leader``, and a manual failback, where they can't be enforced."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 

@@ -4,8 +4,6 @@ Their HTTPS clients get that of another name. gslb doesn't order one unasked, be
 publish the name in its Certificate Transparency logs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from gslb.common.text import some_names

@@ -4,8 +4,6 @@ Like access_notes.py, it makes up a path for each route, and asks both routers. 
 compared: pools may have other names, and a route that merely adds a limit or a header isn't missed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import replace
 from typing import Literal, NamedTuple

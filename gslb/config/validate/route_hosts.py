@@ -1,7 +1,5 @@
 """Matches names against the hosts of routes as they are written, before they are compiled."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
 

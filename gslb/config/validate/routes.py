@@ -1,7 +1,5 @@
 """Checks routes for unknown pools and conflicting settings, and finds routes that no request can reach."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial

@@ -3,8 +3,6 @@
 They aren't removed: a running cluster may depend on a key that has one.
 """
 
-from __future__ import annotations
-
 import unicodedata
 from collections.abc import Iterable
 

@@ -3,8 +3,6 @@
 validate/routes.py has the checks that apply to the routes of regions, too.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Checks services together with their regions: address families, wildcards and region names."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 

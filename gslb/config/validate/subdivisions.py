@@ -1,7 +1,5 @@
 """Reports rules for subdivisions that no client can have. Such a fence would be open."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 
 from gslb.common.text import some_names

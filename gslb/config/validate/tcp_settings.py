@@ -4,10 +4,7 @@ The tables list every key of a listener and of a pool, and a test keeps them com
 balancer/proxy/tcp/forwarder.py is the code that they describe.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import TypeAlias
 
 from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.plugins import KeyPath
@@ -15,7 +12,7 @@ from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.region import BalancerSection
 
 # For each key: APPLIES, or what to do instead, or a table of the keys below it.
-Table: TypeAlias = Mapping[str, "str | Table | None"]
+type Table = Mapping[str, str | Table | None]
 APPLIES = None
 
 

@@ -6,8 +6,6 @@ come by DNS use the service's own name, so both are errors only with a front doo
 check`` reports them; nodes start anyway.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 

@@ -3,8 +3,6 @@
 The code that finds conflicts between records also builds the zone's image.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """The requests and responses of `POST /silence` (see silences.py) and `POST /alerts/test`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated

@@ -4,8 +4,6 @@ control/problems/component.py provides the problems. rules.py decides which aler
 which are silenced, and deduplication.py which node sends them. notifications.py sends them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

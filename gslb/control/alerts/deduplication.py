@@ -17,8 +17,6 @@ last one is recorded under the rule's name, and is shared and saved like any oth
 The subject that has waited longest gets the day's ticket, and one that was never sent comes first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import cache, partial

@@ -4,8 +4,6 @@ The results stay within the limits of these services, and contain no markup. The
 notification may come from a hostile server.
 """
 
-from __future__ import annotations
-
 from gslb.common.json_documents import JsonObject
 from gslb.common.text import one_line
 from gslb.control.alerts.models import AlertEvent, Notification

@@ -1,7 +1,5 @@
 """Sends a notification by SMTP."""
 
-from __future__ import annotations
-
 import smtplib
 from base64 import b64encode
 from collections.abc import Mapping, Sequence

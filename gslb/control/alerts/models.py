@@ -1,7 +1,5 @@
 """The types of alerts: notifications, responses of the admin API, and fields of reports."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum

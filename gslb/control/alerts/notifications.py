@@ -5,8 +5,6 @@ their current state, and it sends one request at a time. So a retry is never out
 overtake its page, and a dead receiver holds no more than the list of alerts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

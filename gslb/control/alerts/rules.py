@@ -21,8 +21,6 @@ from those that have reported its problem. Alerts that were firing when the node
 firing when it starts. For pages about requests, see also control/health/problems/pool_pages.py.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections import Counter

@@ -4,8 +4,6 @@ An operator can set a silence at any node. Nodes share them, and the newest sile
 (common/lww_map.py). A silence that has ended remains as a tombstone.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated
 

@@ -7,8 +7,6 @@ But `htpasswd` rewrites a file in place, and an editor may remove it for a momen
 and an error is reported, only once two checks in a row have seen it. Additions count at once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Finds HTTPS hosts that would lose their certificate through a reload or a renewal."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path

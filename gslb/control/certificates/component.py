@@ -11,8 +11,6 @@ A listener's `client_ca` grants access, so once it has a certificate block in an
 readable CAs count, even if there are none.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -21,7 +19,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from gslb.common.events import emit
 from gslb.common.file_stamp import FileStamp, file_stamp
@@ -49,8 +47,6 @@ RETRY_INTERVAL_S = 10.0
 EXPIRES_SOON_S = 14 * DAY_S
 NAMES_SHOWN_MAX = 5
 
-K = TypeVar("K", KeyPair, str)  # a certificate with its key, or the path of a CA file
-V = TypeVar("V")
 # The contents in use by the paths of their files: a chain, its key and the passphrase, or CAs.
 # Other versions of gslb read this, too, so it has only built-in types.
 FilesInUse = Mapping[tuple[str, ...], tuple[bytes, ...]]
@@ -297,7 +293,7 @@ class CertificateWatcher(Component):
             raise new.defect.with_traceback(None)
         return new.pem, new.defect
 
-    def _reload_if_changed(
+    def _reload_if_changed[K: (KeyPair, str), V](
         self,
         loaded: dict[K, V],
         key: K,

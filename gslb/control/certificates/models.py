@@ -1,7 +1,5 @@
 """The state of a node's certificates in `/status`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Annotated

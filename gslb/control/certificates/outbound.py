@@ -4,8 +4,6 @@ Such a connection may be rare. So the files are read in advance: a broken one is
 it is needed, and there is a working version to fall back to.
 """
 
-from __future__ import annotations
-
 from gslb.config.schema.config import Config
 from gslb.http.tls.outbound import OutboundFiles, outbound_files
 from gslb.model import Plan

@@ -1,7 +1,5 @@
 """Certificates that expire soon, or have expired."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Tracks when counters last changed, for problems that last a while after an incident."""
 
-from __future__ import annotations
-
 import math
 
 

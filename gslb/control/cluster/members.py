@@ -3,12 +3,10 @@
 docs/concepts/state.md has the design. In all methods, `now` is on the monotonic clock.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Annotated, Any, TypeVar, cast
+from typing import Annotated, Any, cast
 
 from gslb.common.report_fields import NAME_MAX, Displayed, ReportField, declare_field
 from gslb.common.signals import Signal
@@ -21,7 +19,6 @@ FORGET_S = 3600.0  # then it counts as removed
 DISCOVERY_S = 5.0  # a node that has connected to Redis hears all others within this time
 DISCOVERY_MAX_S = 30.0  # after a start; a Redis that keeps losing its data must not prolong it
 
-T = TypeVar("T")
 
 # Who has asked the node to stop; "" if that is unknown. It travels in the heartbeat.
 STOPPED_BY: ReportField[str | None] = declare_field(
@@ -73,7 +70,7 @@ class Member:
         """Return when this node last knew that it had the latest version of a value."""
         return self.missing_since.get(key.name, self.heard_at)
 
-    def get(self, key: ReportField[T]) -> T:
+    def get[T](self, key: ReportField[T]) -> T:
         """Return one of its values, or the default."""
         return cast("T", self.values.get(key.name, key.default))
 
@@ -159,7 +156,7 @@ class Members:
         others = {(name, sender) for name, sender in self.wanted if name != key.name}
         self.wanted = others | {(key.name, sender) for sender in senders}
 
-    def values(self, key: ReportField[T], now: float) -> dict[str, T]:
+    def values[T](self, key: ReportField[T], now: float) -> dict[str, T]:
         """Return one value of each live member that has it, by node."""
         return {
             member.node: member.get(key) for member in self.alive(now) if key.name in member.values

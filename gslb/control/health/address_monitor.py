@@ -1,7 +1,5 @@
 """Applies health/regions/address_view.py to the probes of a monitor, and logs the addresses that it omits."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Mapping
 

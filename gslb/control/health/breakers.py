@@ -4,8 +4,6 @@ This component collects the outcomes of requests from the workers, and grants th
 half-open servers. balancer/breakers/pool_breakers.py decides, for one pool at a time.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Measures the healthy fraction of a region node's servers, which it reports to other nodes."""
 
-from __future__ import annotations
-
 from gslb.balancer.routing.pool_services import services_of_pools
 from gslb.balancer.self_report import checked_capacity
 from gslb.control.plans.component import Plans

@@ -6,8 +6,6 @@ to apt or git with 404. So an edge repeats the check with the service's name. Th
 client, because redirects still work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, fields, replace
 from itertools import islice

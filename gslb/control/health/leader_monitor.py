@@ -4,8 +4,6 @@ An edge tracks all of them, to answer queries. A region node tracks those of its
 forward requests. Only edges report problems and events, which would otherwise be repeated.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Iterator, Mapping

@@ -5,8 +5,6 @@ this within BATCH_S, and uses it like a report in a response: for the server's w
 counters from which control reads its CPU and memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 

@@ -3,8 +3,6 @@
 health/ has the reports on regions and services, and responses.py the sections of `GET /status`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, NamedTuple

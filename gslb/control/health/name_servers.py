@@ -4,8 +4,6 @@ A firewall may block the clients of an edge that is healthy. A node evaluates on
 have answered it before, because some networks can't reach their own public addresses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from ipaddress import ip_address, ip_network
 from typing import cast

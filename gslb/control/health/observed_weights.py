@@ -1,7 +1,5 @@
 """Collects the evidence for the traffic weights of regions. See steering/traffic_weight.py."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Mapping
 

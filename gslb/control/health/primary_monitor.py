@@ -1,7 +1,5 @@
 """Exchanges what region nodes see of their primaries. health/unreachable_primary.py has the rules."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 

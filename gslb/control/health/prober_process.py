@@ -4,8 +4,6 @@ If a reply crashes or blocks this process, control keeps running, and the superv
 prober.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import itertools

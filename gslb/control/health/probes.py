@@ -1,7 +1,5 @@
 """Runs the probes of one kind of target, such as regions or servers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv6Network

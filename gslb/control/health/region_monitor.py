@@ -5,8 +5,6 @@ which evaluates them. Region nodes of gslb are probed at `/.well-known/gslb`. A 
 balancer is probed with its own `check`.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping

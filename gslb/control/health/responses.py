@@ -1,7 +1,5 @@
 """The monitors' sections of `GET /status`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Final, Literal

@@ -6,8 +6,6 @@ RATE_MAX checks start in a second, so that they never delay the probes of region
 checks, their interval grows.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import resource

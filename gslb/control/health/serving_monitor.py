@@ -1,7 +1,5 @@
 """Reports what this region node can serve, and withdraws it. health/regions/serving.py has the rules."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Mapping
 

@@ -4,8 +4,6 @@ At a region node, this component collects the samples from the workers, and runs
 balancer/passive_health.py. At every node, it applies the weights that other regions report.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

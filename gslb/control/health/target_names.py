@@ -3,8 +3,6 @@
 Their last good addresses are saved across restarts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import logging

@@ -4,15 +4,12 @@ Servers are compared by the workers' counters, and problems/servers.py decides w
 What is said about clients comes from their outcomes, by which steering decides, too.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial
 from operator import sub
-from typing import TypeVar
 
 from gslb.balancer.availability import by_pool, eligible, fail_open_by_pool
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
@@ -95,8 +92,6 @@ INTERRUPTION_MAX_S = 20.0  # failures that return later have a new start
 CHECK_INTERVAL_S = 0.9  # a node reports once a second, and more often when something changes
 WAITING_FRESH_S = 2.0  # a worker counts its waiting requests once a second, unless it has none
 
-_Key = TypeVar("_Key", ServicePool, RequestGroup, ServerKey)
-_Counts = TypeVar("_Counts")
 _CountsByGroup = dict[RequestGroup, RequestCounts]
 
 
@@ -419,7 +414,9 @@ class TrafficMonitor(Component):
             and are_others_served(health, pool, counts.error_rate, FAILING_SHARE, now)
         }
 
-    def _of_clients(self, counts: Mapping[_Key, _Counts]) -> dict[_Key, _Counts]:
+    def _of_clients[K: (ServicePool, RequestGroup, ServerKey), V](
+        self, counts: Mapping[K, V]
+    ) -> dict[K, V]:
         return {key: one for key, one in counts.items() if key.pool not in self._internal_pools}
 
     def _busiest_services(self, by_group: _CountsByGroup) -> tuple[ServiceRate, ...]:

@@ -1,7 +1,5 @@
 """Reports the tunnels that a region node keeps although servers are down. Edges show their number."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from gslb.common.telemetry import total

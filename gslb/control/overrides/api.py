@@ -1,7 +1,5 @@
 """The endpoints `GET /overrides` and `POST /overrides` of the admin API."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence

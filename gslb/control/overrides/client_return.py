@@ -9,8 +9,6 @@ This follows an event, and ends two minutes later. That isn't enough for the sta
 failback, where a late client's writes are lost: see `RegionFailover.close_at_standby`.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ An override takes effect at once, without any other node. health/overrides.py de
 means, api.py checks the requests of operators, and resolution.py applies overrides to the Status.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

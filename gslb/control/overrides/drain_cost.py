@@ -5,8 +5,6 @@ serves a region, gslb doesn't know who is logged in there. But an edge knows whi
 recently queried DNS, and to which region it sends each of them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet

@@ -1,7 +1,5 @@
 """The endpoint `GET /drain-cost`, which `gslb drain` calls first. drain_cost.py computes it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from dataclasses import replace

@@ -3,8 +3,6 @@
 It consists of the clients and sessions that are left, and how long resolvers may send new ones.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Mapping

@@ -1,9 +1,7 @@
 """Finds the overrides of a Plan's servers, weights and claimed names. resolution.py has the states."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from gslb.health.overrides import (
     Override,
@@ -16,8 +14,6 @@ from gslb.health.overrides import (
 )
 from gslb.model import Factor, Plan, ServerKey, State, service_key
 from gslb.model.steering import ClaimReadiness, Claims, RegionClaim
-
-_Kind = TypeVar("_Kind", bound=Override)
 
 
 class ServerOverrides(NamedTuple):
@@ -39,7 +35,7 @@ def overrides_by_server(active: Collection[Override], region: str, plan: Plan) -
     """Return the overrides of the servers in the Plan of a node of `region`."""
     keys = server_keys(plan) if active else []
 
-    def by_server(index: OverrideIndex[_Kind]) -> dict[ServerKey, _Kind]:
+    def by_server[Kind: Override](index: OverrideIndex[Kind]) -> dict[ServerKey, Kind]:
         return {key: override for key in keys if (override := index.of_server(region, *key))}
 
     states, weights = OverrideIndex(states_in(active)), OverrideIndex(weights_in(active))
@@ -64,7 +60,7 @@ def apply_to_claims(
     state_index = OverrideIndex(states_in(active))
     weight_index = OverrideIndex(weights_in(active))
 
-    def for_name(index: OverrideIndex[_Kind], name: str, region: str) -> _Kind | None:
+    def for_name[Kind: Override](index: OverrideIndex[Kind], name: str, region: str) -> Kind | None:
         override = index.latest(service_key(name, region))
         if override is None or override is index.latest(service_key(plan.service_of(name), region)):
             return None

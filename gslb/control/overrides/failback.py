@@ -3,8 +3,6 @@
 manual_failback.py has the rules for `manual`, which begin with the loss.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 

@@ -11,8 +11,6 @@ Only a failure that takes the region or the service down counts. But it counts f
 and not for the time in which the checks already pass again, so that `fall` and `rise` don't matter.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

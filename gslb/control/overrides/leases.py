@@ -14,8 +14,6 @@ Only the counter grows, with the sequence number of the command's requests:
 The sequence number also lets the command continue at an edge that has missed a renewal.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from gslb.errors import ChangeRefused

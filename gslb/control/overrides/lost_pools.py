@@ -10,8 +10,6 @@ sign-on pool, and one for its check. So the first doesn't count, and a sign-on p
 route has lost takes that route's pools with it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 

@@ -25,8 +25,6 @@ Rule 34 lets only one side take writes. It has two exceptions:
   primary forwards even sticky sessions and queued requests, and ends its long connections.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

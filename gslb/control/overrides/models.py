@@ -1,7 +1,5 @@
 """The requests, responses and report fields of overrides and drains."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Literal, NamedTuple

@@ -5,8 +5,6 @@ after it has left DNS, unless it has had a request in the last 10 s. `gslb undra
 `healthy`, removes the drain, and waits for `up`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

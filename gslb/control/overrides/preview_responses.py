@@ -1,7 +1,5 @@
 """The response of `POST /overrides` with `dry_run`, which previews.py computes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Annotated

@@ -1,7 +1,5 @@
 """Shows what an override would do without setting it: `POST /overrides` with `dry_run`."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Overrides that may be forgotten, keep up something unhealthy, or wait for an operator."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime

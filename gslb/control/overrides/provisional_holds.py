@@ -17,8 +17,6 @@ Whatever is unknown confirms the hold. That includes a restart of this edge: the
 and the state in this module isn't.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass

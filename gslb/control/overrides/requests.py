@@ -1,7 +1,5 @@
 """Turns the request of an operator into overrides. Changes, previews and safety checks all use this."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import NamedTuple, TypedDict, assert_never
 

@@ -7,8 +7,6 @@ There may be thousands of pairs of a service and a region, and this runs four ti
 looks only at those that have a health, an override or a delay of their own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 

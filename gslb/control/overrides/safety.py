@@ -3,8 +3,6 @@
 They are evaluated with what this node knows of the regions, without querying other nodes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property

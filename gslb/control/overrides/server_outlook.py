@@ -8,8 +8,6 @@ The node that an operator asks is usually an edge, which doesn't check servers. 
 from the tables of the region's nodes. Without those, it assumes that the configured ones are healthy.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace

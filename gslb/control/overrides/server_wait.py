@@ -8,8 +8,6 @@ Only what a node sees after it has learned of the command counts. A server that 
 two checks never goes down, so its state alone says nothing about the new process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated, Literal

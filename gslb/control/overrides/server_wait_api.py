@@ -7,8 +7,6 @@ counts. server_wait.py has the conditions for servers. For a node, only that nod
 node_wait.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator, Mapping

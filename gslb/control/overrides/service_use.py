@@ -3,8 +3,6 @@
 The edges decide by this whether a hold is needed: see provisional_holds.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import partial

@@ -1,7 +1,5 @@
 """Chooses the services that stand for all in a preview, and how much each counts."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Mapping
 

@@ -4,8 +4,6 @@ Removing the new override isn't enough. If a server is drained for a repair, and
 again by mistake, undoing that must leave it drained.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Checks that an override names something that exists, and that it can have an effect."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 

@@ -5,8 +5,6 @@ it. Its Status therefore lacks that region, and the methods here say what they a
 to the Status would change what the workers and the last resort decide.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection
 from dataclasses import replace

@@ -3,8 +3,6 @@
 A node sends these sentences with each preview, and both show them as they are.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

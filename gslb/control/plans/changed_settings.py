@@ -1,7 +1,5 @@
 """Names the settings in which two configurations differ, for the event of a reload."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from pydantic import BaseModel

@@ -7,14 +7,11 @@ process continues with that configuration, even if the files on disk are invalid
 result, the generation numbers of Plans never go back, and metrics keep their slots.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from gslb.balancer.own_address import without_own
 from gslb.common.events import emit
@@ -53,7 +50,6 @@ CONFIG = "config"
 REVISIONS = "revisions"
 SERVERS = "servers"
 
-T = TypeVar("T")
 
 log = logging.getLogger("gslb.control")
 
@@ -184,7 +180,7 @@ class Plans(Component):
         declared = [ServerKey(pool.name, server.id) for pool in pools for server in pool.servers]
         return dict.fromkeys([*declared, *self.registry_rows])
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def in_thread[T](self, work: Callable[[], T]) -> T:
         """Run `work` in the thread that loads and compares configurations, one job at a time."""
         return await asyncio.get_running_loop().run_in_executor(self._executor, work)
 

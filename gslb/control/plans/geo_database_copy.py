@@ -5,13 +5,11 @@ use, also after a restart. All processes map the copy and share its memory. If t
 a copy, each of them reads the file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from gslb.common.file_stamp import FileStamp, file_stamp
 from gslb.errors import GeoError
@@ -21,14 +19,13 @@ from gslb.store.directory import StateDirectory
 
 FILES: Mapping[type[GeoFile[Any]], str] = {Database: "geo.mmdb", AsnDatabase: "asn.mmdb"}
 
-D = TypeVar("D", bound=GeoFile[Any])
 NEVER_OPENED: FileStamp = (0, 0, 0)
 Check = Callable[[GeoFile[Any]], None]  # raises GeoError for a database that must not be used
 
 log = logging.getLogger("gslb.control")
 
 
-class GeoDatabaseCopy(Generic[D]):
+class GeoDatabaseCopy[D: GeoFile[Any]]:
     """Manages the copy of one GeoIP database, either of locations or of AS numbers.
 
     Call `resume` when control starts. Then poll `changed`, and call `open` when it returns True. If

@@ -1,7 +1,5 @@
 """The fields of `GET /status` that describe a node's Plan."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated
 

@@ -4,8 +4,6 @@ A comparison takes up to a second, so callers run it in a thread. For that reaso
 open the GeoIP databases again instead of sharing them with the event loop.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Iterable

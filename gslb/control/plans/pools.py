@@ -3,8 +3,6 @@
 The configuration files are never changed: control merges again for every new Plan.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from urllib.parse import urlsplit

@@ -10,8 +10,6 @@ reads them again, which freezes all of them. So the builder starts only if there
 control stops it if memory runs short meanwhile, for example because a second node is restarting.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

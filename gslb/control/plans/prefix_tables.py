@@ -5,8 +5,6 @@ are saved for the next start: in `$CACHE_DIRECTORY`, which systemd sets, or else
 directory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Settings and GeoIP databases that a node can't apply."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from gslb.errors import ConfigError, ConfigProblem

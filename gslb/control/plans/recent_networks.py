@@ -1,7 +1,5 @@
 """Collects the networks that recently queried an edge, and keeps them across restarts."""
 
-from __future__ import annotations
-
 import asyncio
 
 from gslb.control.plans.comparison.recent_clients import RecentClients

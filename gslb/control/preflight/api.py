@@ -4,8 +4,6 @@ The command can't find these facts itself. Only a node has the Redis URLs, the p
 recent clients, and the operator's machine may reach neither the regions nor the name servers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Finds the regions that would get the clients of another, with the samples of `gslb plan`."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from urllib.parse import urlsplit

@@ -4,8 +4,6 @@ The right command depends on what that node knows, so none travels in a report. 
 host", as `gslb reload` does, because the operator may be on any host.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Keeps the list of the cluster's problems. Each node shares its own in its report."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time

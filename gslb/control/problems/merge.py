@@ -3,8 +3,6 @@
 Each node reports its own problems, the worst first.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence

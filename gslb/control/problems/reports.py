@@ -1,7 +1,5 @@
 """The problems that a node reports to the other nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, NamedTuple
 

@@ -4,8 +4,6 @@ A region node reports the reason as a value. The node that shows it chooses the 
 time until the next trial is current, and no command travels in a report.
 """
 
-from __future__ import annotations
-
 import math
 import shlex
 from collections import Counter

@@ -9,8 +9,6 @@ recognized by the time. If Frankfurt goes down at 03:02:00, these are one proble
   If they last longer, the failover has failed, which is news for whoever was paged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 

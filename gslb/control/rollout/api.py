@@ -1,7 +1,5 @@
 """The endpoints for the state of a rollout, and for the plan and the steps of `gslb apply`."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

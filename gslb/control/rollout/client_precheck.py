@@ -5,8 +5,6 @@ continent, or a name that loses its route or its certificate. This module collec
 comparisons that look for them. server_precheck.py has the checks that need probes.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

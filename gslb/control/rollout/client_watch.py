@@ -13,8 +13,6 @@ have had enough of these clients. They compare them with those of dublin, whose 
 their errors when they staged the revision.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections import defaultdict

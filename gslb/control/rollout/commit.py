@@ -19,8 +19,6 @@ cli/rollout.py sends the current step, and passes in the reports. Times are on t
 monotonic clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum, IntEnum, auto

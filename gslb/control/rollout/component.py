@@ -20,8 +20,6 @@ Reloads that arrive during another one share the next, which reads the files aft
 newest files win, and any number of requests costs at most two reloads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

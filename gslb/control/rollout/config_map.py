@@ -4,8 +4,6 @@ The kubelet writes all files into a new directory, and then points the link `..d
 unlike files that somebody edits, they are always complete.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from pathlib import Path

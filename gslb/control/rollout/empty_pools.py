@@ -5,8 +5,6 @@ working pool api to api-v2, whose servers are down. Then api-v2 is *lost*. It is
 too, or if the route splits its requests between both pools.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable
 
 from gslb.model import Plan, Route

@@ -1,7 +1,5 @@
 """Switches to a GeoIP database that was replaced on disk."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from functools import partial

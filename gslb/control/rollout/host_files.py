@@ -5,8 +5,6 @@ example, they name only redis-1, which an apply has since replaced with redis-2.
 hear of that apply. Other differences don't matter, because it catches up once it reaches any node.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from functools import partial

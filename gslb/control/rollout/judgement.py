@@ -16,8 +16,6 @@ edge, DNS queries are no evidence, because anybody can forge them. Instead, the 
 services it would answer with SERVFAIL.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from urllib.parse import unquote

@@ -3,8 +3,6 @@
 As elsewhere in reports and the API, a missing version or reason is "", and not None.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Literal

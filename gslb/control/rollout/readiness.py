@@ -11,8 +11,6 @@ One answer to one edge is enough, so packet loss or a broken path doesn't abort 
 readiness_probes.py has the targets. Times are on the command's monotonic clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """An edge's side of readiness.py: it sends its usual probes once, as some revision defines them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The endpoints `POST /reload`, `/rollback` and `/restart`, and their dry runs."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

@@ -10,8 +10,6 @@ once their old answers have expired.
 It compares configurations instead of Plans, so that an edge finds them in the preview.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus

@@ -9,8 +9,6 @@ to blame, which is the finding `no-servers/dublin/web`. If they don't, clients h
 and there is no finding: an outage must not block the changes that might end it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

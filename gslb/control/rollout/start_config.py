@@ -11,8 +11,6 @@ For example, somebody has edited the files without a reload, and the host reboot
 - If that doesn't start either, the node tries the previous one, unless that would restore a credential.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable

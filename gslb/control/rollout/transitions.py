@@ -19,8 +19,6 @@ __init__.py defines the terms, and config/files/revisions.py the fields of the s
 Steps may be lost, repeated, or arrive in any order. component.py makes the node follow the result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ A service with `http` gets only its own routes. A maintenance page or an `allow`
 the region's file instead is valid, and would be applied without any effect on that service.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from gslb.config.schema.config import Config

@@ -1,7 +1,5 @@
 """The admin API's view of a node: `/status`, `/answers`, `/metrics` and `/healthz`."""
 
-from __future__ import annotations
-
 import asyncio
 import platform
 import time

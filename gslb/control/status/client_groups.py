@@ -1,7 +1,5 @@
 """The clients at one location, as the responses with a map have them. client_map.py finds them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated

@@ -10,8 +10,6 @@ with an earlier Status and with the current one. If Berlin got eu-west and now g
 York keeps its region, 75 % of the clients have *moved*.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Mapping, Sequence

@@ -7,8 +7,6 @@ All maps are calculated from one snapshot of their inputs, which has a version. 
 version, so a dashboard knows when to fetch its map again, and any number of dashboards share the work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter, deque

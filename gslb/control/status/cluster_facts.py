@@ -1,7 +1,5 @@
 """What one node knows about the cluster. cluster_view.py and impact.py draw the conclusions."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 A value that no node reports is unknown (None), never zero.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum

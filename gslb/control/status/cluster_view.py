@@ -3,8 +3,6 @@
 cluster_responses.py defines their types, and impact.py decides how clients are affected.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence

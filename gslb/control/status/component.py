@@ -4,8 +4,6 @@ This collects what the node knows as ClusterFacts, from which cluster_view.py bu
 The alerts and the history get their figures from the same facts, so that all of them agree.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Serves the active configuration, so that commands don't depend on files that may be outdated."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ divide even the networks of one city. So a country gets the share of each region
 that the dashboard's map counts, and the full explanation of one network from the largest share.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

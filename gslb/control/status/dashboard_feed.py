@@ -3,8 +3,6 @@
 All streams share one response, which is built once a second, and when the steering changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter
@@ -84,7 +82,7 @@ class DashboardFeed(Component):
                     sent = event
                     sent_at = now
                 await asyncio.sleep(POLL_S)
-        except (ConnectionError, TimeoutError):
+        except ConnectionError, TimeoutError:
             pass
         finally:
             self._streams[identity] -= 1

@@ -11,8 +11,6 @@ served there: eu-west is down." A region that the client may not get, as outside
 *excluded*, and has no rank.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import math
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Serves `GET /explain`, with what this node knows now."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Collection

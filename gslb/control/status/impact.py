@@ -26,8 +26,6 @@ chooses regions. A problem is no evidence: a region that is down may have no cli
 whose check fails may still serve all of them.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet

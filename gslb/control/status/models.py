@@ -1,7 +1,5 @@
 """The fields of reports that the status of the cluster and the dashboard need."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, NamedTuple
 

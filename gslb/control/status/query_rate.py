@@ -1,7 +1,5 @@
 """Reports how many DNS queries an edge receives, for `GET /cluster` and `GET /nodes`."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping

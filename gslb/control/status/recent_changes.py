@@ -8,8 +8,6 @@ six events is the pool, so they are shown as the first one, with "(and 2 more)".
 again begins a new change. The "up" that a node logs when it starts is left out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The responses of the admin API about the servers of any region."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated

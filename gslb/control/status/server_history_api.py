@@ -5,8 +5,6 @@ about eu-west puts the request into its report. The nodes of eu-west put their r
 until the edge has them all and withdraws the request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

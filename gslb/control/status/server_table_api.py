@@ -8,14 +8,11 @@ For example, a dashboard asks edge-1 for eu-west. edge-1 *subscribes* to that re
 subscription ends 15 s after the last request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import ClusterServersQuery
@@ -56,8 +53,6 @@ REUSE_FACTOR = 10
 WAIT_S = 3.0  # how long the first request waits for the region's nodes
 POLL_S = 0.1
 OLD_S = 10.0  # an older table isn't reused
-
-T = TypeVar("T")
 
 
 class ServerTables(Component):
@@ -298,7 +293,7 @@ class ServerTables(Component):
             self._listed[region] = tables
         return tables
 
-    async def _in_thread(self, work: Callable[[], T]) -> T:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T:
         """Run work on thousands of servers outside the event loop, which also decides failover."""
         async with self._thread_lock:
             return await asyncio.to_thread(work)

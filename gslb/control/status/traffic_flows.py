@@ -9,8 +9,6 @@ serves 40 itself. So 80 % of its demand is *served elsewhere*. No node sees the 
 estimated from the received requests and the weight in DNS.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

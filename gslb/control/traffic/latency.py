@@ -5,13 +5,10 @@ but the weighted mean of the two is 0.5 s. Pools and nodes are therefore combine
 adding their histograms.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from itertools import accumulate
 from operator import add
-from typing import TypeAlias
 
 from gslb.common.metrics import TIMES
 
@@ -19,7 +16,7 @@ BUCKETS = len(TIMES) + 1  # the last bucket is for longer times
 
 # The index of the first non-empty bucket, followed by the counts from there to the last non-empty
 # bucket. A histogram without any requests is [].
-Histogram: TypeAlias = Sequence[int]
+Histogram = Sequence[int]
 
 
 def from_counts(counts: Sequence[int]) -> Histogram:
@@ -39,7 +36,7 @@ def add_to(counts: list[int], histogram: Histogram) -> None:
     """Add a histogram to `counts`, which has a number for each bucket."""
     if histogram:
         buckets = slice(histogram[0], histogram[0] + len(histogram) - 1)
-        counts[buckets] = map(add, counts[buckets], histogram[1:])
+        counts[buckets] = map(add, counts[buckets], histogram[1:], strict=False)
 
 
 def merge(histograms: Iterable[Histogram]) -> Histogram:

@@ -1,7 +1,5 @@
 """The traffic of a region node: the response of `GET /summary`, and its field in reports."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, is_dataclass
 from typing import Annotated

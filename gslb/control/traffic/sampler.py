@@ -5,8 +5,6 @@ a minute ago, and 1,600 now, the status shows 10 a second. Scaling compares the 
 instead, and the alerts every second one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from array import array

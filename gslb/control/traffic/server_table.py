@@ -4,8 +4,6 @@ A new figure is a field at the end of ServerRow. `with_traffic` computes it, and
 those of several nodes.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace

@@ -3,8 +3,6 @@
 Control samples the workers' counters (sampler.py). A summary is the difference of two samples.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate

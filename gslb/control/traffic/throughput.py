@@ -1,7 +1,5 @@
 """Derives from a node's counters whether it still serves most clients. See slow_probes.py."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from gslb.control.traffic.summary import TrafficSample

@@ -10,7 +10,7 @@
  * and also, without one, for "not cached".
  */
 
-#define Py_LIMITED_API 0x030B0000
+#define Py_LIMITED_API 0x030F0000
 #include <Python.h>
 
 #include <arpa/inet.h>
@@ -307,11 +307,8 @@ static PyObject *respond_from_cache(const FastPath *fast, PyObject *wire, PyObje
     OWNED cookie_bytes = NULL;
     Span cookie = {"", 0};
     if (options.cookie) {
-        /* Not the format "y#": compiled with Python 3.13 or newer, it fails in older ones. */
-        OWNED client_cookie = PyBytes_FromStringAndSize((const char *)options.cookie, 8);
-        if (!client_cookie)
-            return NULL;
-        cookie_bytes = PyObject_CallFunction(fast->cookie_option, "OO", client_cookie, source);
+        cookie_bytes = PyObject_CallFunction(fast->cookie_option, "y#O", options.cookie,
+                                             (Py_ssize_t)8, source);
         if (!as_span(cookie_bytes, &cookie))
             return NULL;
     }

@@ -5,8 +5,6 @@ lookups. The configuration alone doesn't prove that there are any, so such names
 "unproven" here. Control looks them up before it applies the Plan.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from gslb.edge.dns.answers import resolve

@@ -6,8 +6,6 @@ gets the addresses from the steering engine. If the query has the DO bit, answer
 include their signatures and NSEC records (RFC 4035 §3.1).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache

@@ -4,8 +4,6 @@ An edge steers a name below a wildcard by `Status.claims` alone. Secondaries can
 resolvers would answer it from the cached wildcard as long as an NSEC record denies it (RFC 8198).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import NamedTuple

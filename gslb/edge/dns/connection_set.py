@@ -4,11 +4,9 @@ The rule is that of `fair_share.eviction_order`. DNS connections report each cha
 so they need no ranking.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, defaultdict
 from collections.abc import Iterator
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 
 class HasClient(Protocol):
@@ -17,10 +15,7 @@ class HasClient(Protocol):
     client: bytes
 
 
-C = TypeVar("C", bound=HasClient)
-
-
-class ConnectionSet(Generic[C]):
+class ConnectionSet[C: HasClient]:
     """A set of connections that is ordered by last use, and grouped by client.
 
     `TcpConnections` calls `add` whenever a connection makes progress, and `next_to_close` when it

@@ -1,7 +1,5 @@
 """The counters of the DNS server, in the worker's row of the scoreboard."""
 
-from __future__ import annotations
-
 from gslb.common.metrics import DROPS, UPDATE_RESULTS
 from gslb.common.telemetry import Counters
 from gslb.edge.dns.wire import NOERROR, RCODES

@@ -4,8 +4,6 @@ Sources: RFC 6891 (EDNS), RFC 7871 (client subnet), RFC 7873 and 9018 (cookies),
 RFC 8914 (extended errors), RFC 7828 (TCP keepalive). Unknown options are ignored (RFC 6891 §6.1.2).
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import math

@@ -15,8 +15,6 @@ The configured names of an unsigned zone that lack the queried type are such a g
 speeds up the first query for AAAA or HTTPS at each of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable
 
 from gslb.edge.dns.answers import (

@@ -6,8 +6,6 @@ lines are split at white space; only those with quotes, parentheses, comments or
 slower tokenizer.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

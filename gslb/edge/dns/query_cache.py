@@ -12,8 +12,6 @@ Lower-casing is safe because it changes only the bytes 0x41 to 0x5A, and label l
 `_speedups.c` reads these objects, too, by the names of their attributes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set as AbstractSet
 
 from gslb.edge.dns import edns

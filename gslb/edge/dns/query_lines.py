@@ -1,7 +1,5 @@
 """Formats the lines of the query log."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from ipaddress import ip_address
 from typing import Any
@@ -84,7 +82,7 @@ def _parse_question(wire: bytes) -> tuple[str, str, str]:
     try:
         query = parse_query(wire)
         edns = parse_opt(query)
-    except (WireError, IndexError):
+    except WireError, IndexError:
         return "", "", ""
     subnet = ""
     if edns is not None and edns.subnet is not None and edns.subnet.family:

@@ -5,8 +5,6 @@ record. In all texts, one character is one byte. Every error is a ValueError wit
 line. `master_file.py` reads whole files.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import struct
@@ -98,7 +96,7 @@ def type_number(text: str) -> int:
         return ALIAS
     try:
         number = int(dns.rdatatype.from_text(word))
-    except (dns.exception.DNSException, ValueError):
+    except dns.exception.DNSException, ValueError:
         raise ValueError(
             f"{UnknownName('record type', text, TYPES)}, and all others by number, as TYPE65400"
         ) from None

@@ -17,8 +17,6 @@ name the client's class. No steered answer is sent after its decision has expire
 the earliest expiry of all of them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Callable, Hashable, Mapping

@@ -13,8 +13,6 @@ round-robin. A client may have any number of connections until descriptors or me
 Both work on plain asyncio and on uvloop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

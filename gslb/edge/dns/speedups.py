@@ -1,7 +1,5 @@
 """Loads `_speedups.c`, the optional compiled loop for DNS over UDP, if it can be used."""
 
-from __future__ import annotations
-
 import hashlib
 import importlib
 import os

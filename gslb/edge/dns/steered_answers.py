@@ -20,15 +20,12 @@ The fast paths, in Python and in C, therefore find nothing, and need no test of 
 Only the responder and its caches use this module.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from ipaddress import ip_address
 from itertools import cycle, islice
-from typing import TypeVar
 
 from gslb.common.telemetry import Counters
 from gslb.edge.dns.answers import (
@@ -93,16 +90,14 @@ _SUCCESS = Response()  # for the flags of its header
 _BYTE_STRINGS = tuple(bytes((number,)) for number in range(256))
 _from_bytes = int.from_bytes
 
-T = TypeVar("T")
 
-
-def _sample(items: Collection[T], position: float, size: int) -> Iterator[T]:
+def _sample[T](items: Collection[T], position: float, size: int) -> Iterator[T]:
     """Return up to `size` consecutive items. `position`, from 0 to 1, selects which ones."""
     first = int(position * max(0, len(items) - size + 1))
     return islice(items, first, first + size)
 
 
-def _cycle_from(items: Sequence[T], start: int) -> Iterator[T]:
+def _cycle_from[T](items: Sequence[T], start: int) -> Iterator[T]:
     start %= len(items)
     return cycle((*items[start:], *items[:start]))
 

@@ -5,8 +5,6 @@ no signature yet, the client gets the best subset that has one. Each region's ad
 in advance, together and one by one, so a failover always finds a signature.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from gslb.edge.dns.answers import Response, SignedOwner

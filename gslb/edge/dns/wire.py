@@ -7,8 +7,6 @@ Sources: RFC 1035 §4 (messages), RFC 6891 §6 (OPT), RFC 3597 §4 (which names 
 compressed).
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Iterable, Iterator

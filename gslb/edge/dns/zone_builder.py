@@ -1,7 +1,5 @@
 """Builds a zone's image from its records, and rejects conflicting ones."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 

@@ -10,8 +10,6 @@ order. All else is as on the wire, so that a compiled loop could read it, too:
     record   uint16 length, rdata
 """
 
-from __future__ import annotations
-
 import struct
 from array import array
 from collections.abc import Collection, Iterator, Mapping

@@ -3,8 +3,6 @@
 Sources: RFC 1034 §4.3.2 (the algorithm), RFC 4592 (wildcards and empty non-terminals).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from functools import cache

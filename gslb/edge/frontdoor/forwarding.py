@@ -12,8 +12,6 @@ A connection is handed over to this module with its first forwarded request, and
 this module also has to redirect later requests on that connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace

@@ -11,8 +11,6 @@ starts with "/", so it can't change the authority. If a URL has a path, a target
 gets 400. A request that would be redirected to where it already is gets 508.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

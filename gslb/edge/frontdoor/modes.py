@@ -7,8 +7,6 @@ and cookies to another host. The signature of a presigned URL covers its host.
 docs/reference/frontdoor.md has the rules of `auto` as a table.
 """
 
-from __future__ import annotations
-
 import re
 
 from gslb.balancer.limits.token_bucket import TokenBucket

@@ -4,8 +4,6 @@ A decision is made once for each service and client class (see `steering/decisio
 most requests cost a few lookups. A World that changes decisions gets new `Redirects`.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Collection, Mapping, Sequence

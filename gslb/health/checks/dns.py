@@ -1,7 +1,5 @@
 """dns: a server is up if it answers a query over TCP with the expected records."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

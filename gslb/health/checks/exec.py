@@ -1,7 +1,5 @@
 """exec: a server is up if a program exits with status 0. It runs without a shell."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated
 

@@ -5,8 +5,6 @@ h2 library. The whole request is sent without waiting for the server's settings,
 allows, so the check itself needs no I/O.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from dataclasses import dataclass, replace
@@ -173,7 +171,7 @@ def _parse_answer(check: GrpcCheck, data: bytes) -> tuple[dict[str, str], bytes]
         received = connection.receive_data(data)
     except ProtocolError as error:
         raise _InvalidAnswer(f"no HTTP/2: {type(error).__name__}") from None
-    except (UnicodeDecodeError, ValueError):
+    except UnicodeDecodeError, ValueError:
         raise _InvalidAnswer("no HTTP/2: a field that is not text") from None
     for event in received:
         if isinstance(event, events.ResponseReceived | events.TrailersReceived):

@@ -4,8 +4,6 @@ Redirects are not followed, because their target may be another server. RFC 9110
 to the client.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, replace
 from functools import lru_cache

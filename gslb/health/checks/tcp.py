@@ -1,7 +1,5 @@
 """tcp: a server is up if it accepts a connection and, if `expect` is set, sends that text."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from gslb.health.check import BODY_MAX_BYTES, CHECKS, Exchange, ProbeAction, ProbeReply, Result

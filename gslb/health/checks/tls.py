@@ -1,7 +1,5 @@
 """tls: a server is up if its certificate is trusted and valid."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -12,8 +12,6 @@ rise is *clear*: it is at least 10 points, affects at least five networks, and i
 errors, where 3.5 rule out chance. A rise to 13 is only 3 standard errors, and isn't clear.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Lets DNS follow the weight that spillover_controller.py gives a pool."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 

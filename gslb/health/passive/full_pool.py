@@ -9,8 +9,6 @@ successive seconds. If the queue only delays the others by 0.1 s, the pool is ju
 tenth of them are slow or fail, it is full, until a server has room again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from gslb.health.passive.passive_checks import NETWORKS_MIN, Score, Vote

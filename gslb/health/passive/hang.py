@@ -13,8 +13,6 @@ A pool whose responses take 15 s looks the same at first. But the responses begi
 the hang counts as an outage, and from then on the pool is only slow.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

@@ -9,8 +9,6 @@ A full server may also refuse a check after a wait. But it then refuses requests
 hide its failures, and its good responses can be believed. Its late errors don't count.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

@@ -15,8 +15,6 @@ still gives slow answers (busy_pool.py) when its clients begin to give up. Only 
 *working*, and stays up.
 """
 
-from __future__ import annotations
-
 import math
 
 from gslb.health.passive.busy_pool import ANSWER_S

@@ -1,7 +1,5 @@
 """What spillover_controller.py remembers about each destination, from one trial to the next."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field
 

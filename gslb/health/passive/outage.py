@@ -29,8 +29,6 @@ example, with clients in three offices:
   served, and hide the outage for ten minutes.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ Only requests change a history. Time doesn't, so an application that breaks at n
 to have worked when its users return in the morning.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from gslb.health.passive.passive_checks import (

@@ -1,7 +1,5 @@
 """The input of spillover_controller.py, and whether it shows that a fault has ended."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field

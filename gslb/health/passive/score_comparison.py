@@ -1,7 +1,5 @@
 """Compares the scores of two places for spillover_controller.py, which explains the terms."""
 
-from __future__ import annotations
-
 import math
 
 from gslb.health.passive.passive_checks import PRECISE_VOTES, Score

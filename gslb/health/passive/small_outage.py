@@ -1,7 +1,5 @@
 """Follows the clients of a small outage (outage.py) for spillover_controller.py."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from gslb.health.passive.outage import SmallOutage, failing_networks, well_served

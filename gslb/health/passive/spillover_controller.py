@@ -53,8 +53,6 @@ Other cases differ from the example:
   again (a *relapse*), the return was too fast, and the next return is slow.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace

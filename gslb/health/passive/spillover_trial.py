@@ -1,7 +1,5 @@
 """The phase TRYING of spillover_controller.py: compares a few forwarded networks with those here."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

@@ -9,8 +9,6 @@ The same test finds a server that hangs while the others complete their response
 Only alerts use this, not spillover.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ Whoever is paged needs to know whether gslb is about to act, or whether they hav
 nothing has a reason, too. docs/concepts/outcomes.md lists them with their remedies.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum, auto
 from typing import NamedTuple
 

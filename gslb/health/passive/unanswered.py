@@ -12,8 +12,6 @@ From then on it is a failure like any other, and outage.py decides whether clien
 that its server ends with DEADLINE_EXCEEDED counts as one whose client has waited long enough.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from gslb.health.passive.passive_checks import (

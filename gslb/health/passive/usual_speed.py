@@ -7,8 +7,6 @@ Two decisions ask, and they need different answers about the same requests:
 - hang.py may move clients, so it needs a pool that was quick in the last minutes with requests.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Sends a probe and evaluates the reply. No other code reads what checked servers answer."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

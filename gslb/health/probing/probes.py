@@ -5,8 +5,6 @@ Each probe uses a new connection. The functions have no timeout of their own: th
 aiohttp would need twice the CPU time, and one process checks thousands of servers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -143,7 +141,7 @@ async def send_request(
 
         certificate = peer_certificate(writer.transport)
         return await _read_response(reader, certificate, to_head=request.method == "HEAD")
-    except (asyncio.CancelledError, TimeoutError):  # by the caller's limit, or by the kernel's
+    except asyncio.CancelledError, TimeoutError:  # by the caller's limit, or by the kernel's
         notes.has_gap = _has_gap(writer.transport)
         raise
     finally:

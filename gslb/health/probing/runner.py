@@ -12,8 +12,6 @@ slow it further. So it gets fewer, and the probes in between only connect, which
 These count only if they fail. A slow target that dies is thus noticed as soon as a fast one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

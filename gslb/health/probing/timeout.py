@@ -5,8 +5,6 @@ with a round trip of 10 ms, a probe has 1.12 s to connect, and then 0.88 s for t
 300 ms, it has 1.7 s and 3.2 s. The probes that decide on a failover have 7.2 s more for the response.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from gslb.common.distance import (

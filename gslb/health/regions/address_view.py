@@ -11,8 +11,6 @@ down, A queries get only 192.0.2.2. If that fails, too, the family IPv4 is *lost
 another region, while those with IPv6 stay. targets.py explains how an observer votes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Annotated, NamedTuple

@@ -1,10 +1,8 @@
 """The evidence behind a region's state, as the admin API shows it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 from gslb.model import State
 from gslb.model.keys import doc
@@ -22,7 +20,7 @@ class Evidence:
     observer: Annotated[str | None, doc("the node that probes; null for a self-report")] = None
 
 
-RegionEvidence: TypeAlias = Annotated[
+RegionEvidence = Annotated[
     Mapping[str, Evidence],
     doc("by source: `probe` (of this node), `self-report (NODE)` or `view of NODE`"),
 ]

@@ -17,8 +17,6 @@ chosen, and the third is too far behind them. After 10 s more without an answer,
 answering.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
 

@@ -9,8 +9,6 @@ probe at 1 s, this observer's probes work, and eu-west goes down at once. If no 
 answers, eu-west gets a *grace period*: it stays up for `probe.grace_period`, until 31 s.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 

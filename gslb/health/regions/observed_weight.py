@@ -21,8 +21,6 @@ There are few steps, because each new weight clears the cache of DNS answers. Ed
 things take the same steps, and so give the same answers.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from enum import Enum, auto

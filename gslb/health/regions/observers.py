@@ -7,8 +7,6 @@ more than five regions, each is probed by three. For example, of seven regions A
 east, A is probed by B, D and F, and B by C, E and G.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 
 from gslb.model import Region

@@ -1,7 +1,5 @@
 """How regions are probed: the settings `probe` of gslb.yaml."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Annotated
 

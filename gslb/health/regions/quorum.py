@@ -14,11 +14,8 @@ fourth vote:
     0                        no servers    down: a region is believed when it reports a failure
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 from enum import StrEnum
-from typing import Generic, TypeVar
 
 from gslb.common.text import some_names
 from gslb.model import RegionStatus, State
@@ -26,8 +23,6 @@ from gslb.model import RegionStatus, State
 THE_REGION = "the region itself"
 _VOTES = (State.UP, State.DOWN)
 _Verdict = tuple[State, str]  # the state, and the reason
-_Target = TypeVar("_Target")  # a region, an address, or a service in a region
-_Vote = TypeVar("_Vote")
 best_state_first = tuple(State).index  # a sort key: State declares its members from best to worst
 
 
@@ -39,15 +34,15 @@ class SelfReportState(StrEnum):
     NO_SERVERS = "no_servers"
 
 
-def collect_votes(
-    reports: Iterable[tuple[str, Mapping[_Target, _Vote]]], rank: Callable[[_Vote], int]
-) -> dict[str, dict[_Target, _Vote]]:
+def collect_votes[Target, Vote](
+    reports: Iterable[tuple[str, Mapping[Target, Vote]]], rank: Callable[[Vote], int]
+) -> dict[str, dict[Target, Vote]]:
     """Return the votes of each vantage, given the vantage and the votes of each observer.
 
     The observers at one vantage share a network path, so they have one vote: that with the lowest
     `rank`, which is the best.
     """
-    vantages: dict[str, dict[_Target, _Vote]] = {}
+    vantages: dict[str, dict[Target, Vote]] = {}
     for vantage, votes in reports:
         best = vantages.setdefault(vantage, {})
         for target, vote in votes.items():
@@ -56,7 +51,9 @@ def collect_votes(
     return vantages
 
 
-def votes_on(target: _Target, vantages: Mapping[str, Mapping[_Target, _Vote]]) -> dict[str, _Vote]:
+def votes_on[Target, Vote](
+    target: Target, vantages: Mapping[str, Mapping[Target, Vote]]
+) -> dict[str, Vote]:
     """Return each vantage's vote on one target, from the result of `collect_votes`."""
     return {vantage: votes[target] for vantage, votes in vantages.items() if target in votes}
 
@@ -133,7 +130,7 @@ def fails_from_outside(
     return is_down_inside or any(views.get(vantage) is not State.DOWN for vantage in witnesses)
 
 
-class OutsideFailures(Generic[_Target]):
+class OutsideFailures[Target]:
     """Remembers since when `fails_from_outside` has been true of each target.
 
     When the link between two hosts fails or returns, one of them notices first, and for a moment this
@@ -141,12 +138,12 @@ class OutsideFailures(Generic[_Target]):
     """
 
     def __init__(self) -> None:
-        self.since: dict[_Target, float] = {}
+        self.since: dict[Target, float] = {}
 
-    def update(self, targets: Iterable[_Target], now: float) -> None:
+    def update(self, targets: Iterable[Target], now: float) -> None:
         self.since = {target: self.since.get(target, now) for target in targets}
 
-    def decides(self, target: _Target, round_s: float, now: float, *, was_down: bool) -> bool:
+    def decides(self, target: Target, round_s: float, now: float, *, was_down: bool) -> bool:
         """Whether the other hosts overrule the host of a target."""
         return target in self.since and (was_down or now - self.since[target] >= round_s)
 

@@ -1,7 +1,5 @@
 """Checks that a region answers at `/.well-known/gslb`, and is not another region."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, replace
 from typing import ClassVar

@@ -1,10 +1,8 @@
 """What nodes report about regions: a region's own state, and what their probes see."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Annotated, NamedTuple, Protocol, TypeVar
+from typing import Annotated, NamedTuple, Protocol
 
 from annotated_types import Le
 from pydantic import Strict
@@ -34,7 +32,6 @@ POOLS_MAX = 500  # a node reports this many of its pools, the worst first
 POOLS_BYTES_MAX = 3000
 FULL_NODES_SHARE = 0.5  # a pool is full if it is at nodes with this share of the region's requests
 
-T = TypeVar("T")
 
 # FromText, because pydantic would pass any value to the enum, whose error has the value's repr.
 ReportedState = Annotated[State, FromText(State)]
@@ -219,6 +216,6 @@ class Voter(Protocol):
     region: str
     heard_at: float
 
-    def current_at(self, key: ReportField[T]) -> float: ...
+    def current_at[T](self, key: ReportField[T]) -> float: ...
 
-    def get(self, key: ReportField[T]) -> T: ...
+    def get[T](self, key: ReportField[T]) -> T: ...

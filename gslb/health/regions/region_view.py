@@ -22,8 +22,6 @@ at edge-1, so its view has that region down. What edge-1 concludes depends on th
     get no response    aren't heard       up, its last known state: edge-1 is isolated
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections import defaultdict
@@ -798,5 +796,5 @@ def parse_self_report(body: bytes, now: float = 0.0) -> SelfReport | None:
             is_withdrawn=WITHDRAWN.read(document),
             has_servers=HAS_SERVERS.read(document),
         )
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         return None

@@ -19,8 +19,6 @@ The nodes may share an address, by VRRP or behind a balancer. When one of them f
 that address fail until it has moved to another node. See `may_be_address_move`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace

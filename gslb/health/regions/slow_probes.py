@@ -11,8 +11,6 @@ the region may still serve some clients in other ways. `is_overload` tells the t
     as many as before      none has passed for a minute    counts: it may serve only old connections
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace

@@ -14,8 +14,6 @@ round still passes, because the first answers. The vote on 2001:db8::1 is UNCONF
 DOWN when an IPv6 address of us-east passes its next probe, which shows that IPv6 works here.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace

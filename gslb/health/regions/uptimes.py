@@ -16,8 +16,6 @@ two limits may be evaluated differently.
 back.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field

@@ -14,8 +14,6 @@ For example, in a switchover from eu-west to us-east:
     passes    passes    us-east, although eu-west claims to lead again
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 

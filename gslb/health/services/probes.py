@@ -15,8 +15,6 @@ tells the region that the request is not a client's.
 A service with a `tcp_pool` is the exception: its probe asks for the region's self-report.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
@@ -94,7 +92,7 @@ class TcpPoolCheck(RegionCheck):
         try:
             report = json.loads(reply.body)
             is_down = self.pool in TCP_POOLS_DOWN.read(report)
-        except (ValueError, TypeError, AttributeError):
+        except ValueError, TypeError, AttributeError:
             return result  # a missing report doesn't mean that anything is down (rule 3)
         if TCP_POOLS_DOWN.name not in report:  # the node hasn't accepted our token
             if report.get("state") == SelfReportState.NO_SERVERS:

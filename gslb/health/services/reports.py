@@ -8,8 +8,6 @@ Here, api is down in eu-west, and this observer has no result for www there:
      "failures": [["api", "eu-west", "status 503"]]}
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import islice

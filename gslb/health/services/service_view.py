@@ -17,8 +17,6 @@ There may be thousands of pairs, and nearly all are up nearly always. So only fi
 to check each, and a pair is evaluated only if it is in doubt, and its evidence has changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b

@@ -9,8 +9,6 @@ it with resets, settings, pings or continuations.
 
 # ruff: noqa: SIM105 - `suppress` costs as much as a call of the codec
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

@@ -7,8 +7,6 @@ stream in the middle of one, ngh2 0.3.0 drops the part that it has, and the conn
 lacks these bytes forever.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import NamedTuple
 

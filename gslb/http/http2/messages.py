@@ -4,8 +4,6 @@ The HTTP/1.1 heads that it reads are our own, so they are complete and valid. Fo
 clients, see `request_layout.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from http import HTTPStatus

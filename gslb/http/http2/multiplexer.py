@@ -1,7 +1,5 @@
 """An HTTP/2 connection: passes received frames to its streams, and writes once in each turn."""
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence

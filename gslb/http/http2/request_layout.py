@@ -5,8 +5,6 @@ values, but few differ in their names: each sequence of names is examined once, 
 fields are. `RequestHead` then judges these as it does over HTTP/1.1.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from operator import itemgetter

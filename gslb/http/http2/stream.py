@@ -5,8 +5,6 @@ and drains need no second implementation. The subclasses are RequestStream, to a
 ResponseStream, to a server.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Iterable

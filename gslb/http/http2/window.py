@@ -7,8 +7,6 @@ A stream's window grows while it limits the speed, like the receive buffer of TC
 only one window in each round trip.
 """
 
-from __future__ import annotations
-
 STREAM_WINDOW_BYTES = 262_144  # the initial size
 STREAM_WINDOW_BYTES_MAX = 8 * 2**20  # Linux gives a TCP connection up to 6 MiB
 GROWTH_FACTOR = 4

@@ -1,7 +1,5 @@
 """Accepts the connections of a listening socket, many in each turn of the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time
@@ -24,7 +22,7 @@ def accept_waiting(listening: socket.socket, on_socket: OnSocket, accepts_max: i
     for count in range(accepts_max):
         try:
             sock, peer = listening.accept()
-        except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+        except BlockingIOError, InterruptedError, ConnectionAbortedError:
             return count
         except OSError:
             return None
@@ -68,8 +66,8 @@ class ProtocolServer:
         loop = asyncio.get_running_loop()
         self._duplicate = sock.dup()  # the event loop owns `sock` from now on
         self._duplicate.setblocking(False)
-        # Even for a Unix socket: since Python 3.13, `create_unix_server` would remove its file,
-        # which other processes still use.
+        # Even for a Unix socket: `create_unix_server` would remove its file, which other processes
+        # still use.
         self._server = await loop.create_server(self._accepted, sock=sock, backlog=backlog)
 
     def close(self) -> None:

@@ -6,8 +6,6 @@ room is scarce, idle and stalled connections are closed in favour of new ones (s
 until its first request arrives: a health probe is served, and a client gets a 503.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator, Sequence
 from ipaddress import ip_address

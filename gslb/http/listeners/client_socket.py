@@ -1,7 +1,5 @@
 """The socket of an HTTP client connection: lingering close and reset."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

@@ -4,8 +4,6 @@ A connection counts towards the worker's limit from the start, so incomplete han
 too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -4,8 +4,6 @@ Each request gets a RequestStream, with a protocol that speaks HTTP/1.1. At leas
 while the connection is open, and its deadlines and limits are those of the connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """Adapts a client's HTTP/2 stream: translates its request to HTTP/1.1, and the response back."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import os

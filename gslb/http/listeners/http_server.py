@@ -7,8 +7,6 @@ heads, pipelined requests, deadlines and closing.
 No request needs a timer: a periodic call of `tick` sets the date and the deadlines.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

@@ -12,8 +12,6 @@ requests are served instead of redirected:
   loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterable

@@ -6,8 +6,6 @@ is not allowed, or without a complete header in time, is closed without a respon
 specification (§2) forbids guessing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time
@@ -105,7 +103,7 @@ class _Pending:
                 return
             length = self._header.take(data)
             self._sock.recv(length)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return
         except OSError:
             self.abort()

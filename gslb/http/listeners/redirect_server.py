@@ -5,8 +5,6 @@ answered in the callback that completes its head. A body is not read, since its 
 elsewhere, so the connection can't be reused after it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from abc import ABC, abstractmethod

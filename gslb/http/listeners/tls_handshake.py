@@ -5,8 +5,6 @@ would block it for a second. Here, a step runs when the queue has time for it (s
 http/scheduler.py). A handshake that waits for its peer is in no queue.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from abc import ABC, abstractmethod

@@ -5,8 +5,6 @@ certificate, nor a precise reason for an error. Only validation and control use 
 get the results (see material.py).
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Hashable, Sequence
 from contextlib import suppress

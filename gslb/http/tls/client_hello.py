@@ -1,7 +1,5 @@
 """Reads from a ClientHello what must be known before OpenSSL gets it (RFC 8446 §4.1.2)."""
 
-from __future__ import annotations
-
 # The headers of the record and of the message, the legacy version, and the random value.
 _FIXED_BYTES = 5 + 4 + 2 + 32
 _SUPPORTED_VERSIONS = b"\x00\x2b"

@@ -23,8 +23,6 @@ recently used ones are dropped. When certificates change, all are created again,
 of the old ones. Open connections keep their context.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import ssl
@@ -34,7 +32,6 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Se
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import lru_cache, partial
-from typing import Generic, TypeVar
 
 from gslb.common import linux
 from gslb.errors import TlsError
@@ -60,7 +57,6 @@ _SNI_ATTRIBUTE = "gslb_server_name"
 # These X509_V_ERR codes of OpenSSL mean that a certificate is self-signed or its issuer is missing.
 _UNKNOWN_AUTHORITY = {18, 19, 20, 21}
 
-T = TypeVar("T")
 
 # The certificates for one name, with different types of keys. OpenSSL picks one for each client.
 Alternatives = tuple[CertifiedKey, ...]
@@ -247,8 +243,8 @@ def set_ciphers(context: ssl.SSLContext, ciphers: str) -> None:
 def new_client_context() -> ssl.SSLContext:
     """Return a context that verifies the server, and trusts no CA yet.
 
-    `ssl.create_default_context` is unsuitable: since Python 3.13, it refuses a CA without the key
-    usage extension, which is what `openssl req -x509` creates.
+    `ssl.create_default_context` is unsuitable: it refuses a CA without the key usage extension,
+    which is what `openssl req -x509` creates.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -453,7 +449,7 @@ def certificates_by_name(certificates: Sequence[CertifiedKey]) -> SniTable[Alter
     return SniTable((((), tuple(default.values())), *named))
 
 
-class SniTable(Generic[T]):
+class SniTable[T]:
     """Selects a certificate by the server name that a client sends (SNI, RFC 6066 §3).
 
     Args:

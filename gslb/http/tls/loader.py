@@ -5,8 +5,6 @@ A file is read again only if it has changed. Importing this module loads `crypto
 processes without TLS don't import it.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from codecs import BOM_UTF8

@@ -4,8 +4,6 @@ Control loads and checks them (see loader.py). Workers read no files, so all of 
 what control has checked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime

@@ -5,8 +5,6 @@ marks, or comments that aren't ASCII. So neither gets a file as it is, but only 
 written again in the strict form.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import re

@@ -5,8 +5,6 @@ need, and objects only if the same issuer has signed both leaves, or a sibling o
 other chain that the node can't verify may simply be from a CA that it doesn't know.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Hashable, Sequence
 from contextlib import suppress

@@ -10,8 +10,6 @@ same ticket, as in nginx. A server that accepts it only once makes a full handsh
 replaces it.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections import OrderedDict
 from collections.abc import Callable, Hashable

@@ -5,8 +5,6 @@ half a megabyte after one large transfer. An `ssl.MemoryBIO` doesn't shrink eith
 therefore passes only one record at a time through them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -5,8 +5,6 @@ sockets for each worker, which the supervisor keeps open. If the address leaves,
 since it may return.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ needs as much memory as a new one, so their number is limited, even if a node is
 in a row.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

@@ -6,8 +6,6 @@ calls `exec`, and the old workers serve until the new ones are ready (old_worker
 supervisor polls; it waits for nothing but the exit of control, and briefly for its last log lines.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

@@ -4,8 +4,6 @@ They exchange the same messages as separate processes. This is for tests and for
 no supervisor, so nothing is replaced if it hangs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

@@ -10,8 +10,6 @@ no event loop, only a loop around `sigtimedwait`, so there are no signal handler
 Its children die with it (PR_SET_PDEATHSIG), so a node never runs in part.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import gc

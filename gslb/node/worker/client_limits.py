@@ -1,7 +1,5 @@
 """Computes a worker's limits for connections and memory, and reports when it reaches them."""
 
-from __future__ import annotations
-
 import os
 import resource
 

@@ -4,8 +4,6 @@ A plane begins to read from its listening sockets when it gets its first World, 
 worker without a Plan and a Status must not answer.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Mapping
 

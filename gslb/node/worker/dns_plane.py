@@ -1,7 +1,5 @@
 """The data plane of an edge's workers that answer DNS, over UDP and TCP."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

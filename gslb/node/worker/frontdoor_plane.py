@@ -1,7 +1,5 @@
 """The data plane of an edge's HTTP workers. They serve no DNS, so HTTP clients can't delay it."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

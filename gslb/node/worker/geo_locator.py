@@ -1,10 +1,7 @@
 """The GeoIP databases of one worker, each opened again only if its file has changed."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
-from typing import TypeVar
 
 from gslb.errors import GeoError
 from gslb.model import GeoSource, Plan, Service
@@ -14,9 +11,8 @@ from gslb.steering.geo.locate import Locator
 from gslb.steering.geo.prefix_image import unpack
 from gslb.steering.geo.prefixes import ClassTable
 
-D = TypeVar("D", Database, AsnDatabase)
 # An open database, and the description of the file from which it was opened.
-_Opened = tuple[GeoSource | None, D | None]
+type _Opened[D] = tuple[GeoSource | None, D | None]
 
 log = logging.getLogger("gslb.worker")
 
@@ -49,7 +45,9 @@ class GeoLocator:
         self._use_tables()
         return self._locator
 
-    def _open(self, kind: type[D], source: GeoSource | None, previous: _Opened[D]) -> _Opened[D]:
+    def _open[D: (Database, AsnDatabase)](
+        self, kind: type[D], source: GeoSource | None, previous: _Opened[D]
+    ) -> _Opened[D]:
         """Open `source`, or return `previous` if that is the same or `source` can't be read."""
         if source is None:
             return None, None

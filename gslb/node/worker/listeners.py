@@ -4,8 +4,6 @@ The kind of a listener is fixed once its TCP or Unix socket is open. Certificate
 and the target of a redirect can change with every Plan.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 import time

@@ -1,7 +1,5 @@
 """The data plane of a region's worker: the proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

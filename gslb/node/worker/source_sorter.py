@@ -1,7 +1,5 @@
 """Keeps the kernel's list of known resolvers up to date. The first DNS worker does it for all."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

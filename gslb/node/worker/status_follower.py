@@ -1,7 +1,5 @@
 """An old worker's side of runtime/old_worker_channel.py."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Mapping
 from dataclasses import replace

@@ -5,8 +5,6 @@ gets each message once, however often it arrives, and never one that may have cr
 control process. Its answers are cached.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable

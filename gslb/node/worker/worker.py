@@ -4,8 +4,6 @@ It continues to serve while control is down, and requests a full copy of the Sta
 a change. It writes its heartbeat to the scoreboard, and on TERM it drains for a limited time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

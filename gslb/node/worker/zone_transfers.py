@@ -6,8 +6,6 @@ one entry of `secondaries` run one after another, so a secondary that requests a
 a second only makes itself wait longer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -4,8 +4,6 @@ This takes seconds of CPU time, so only the builder process does it. Until it ha
 are looked up in the database itself (see gslb.steering.geo.locate).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Mapping
 from dataclasses import replace
 from functools import partial

@@ -6,8 +6,6 @@ centres are the geometric medians of each country's addresses in the DB-IP city 
 Geolocation by DB-IP, CC BY 4.0). The names are those of the Unicode CLDR.
 """
 
-from __future__ import annotations
-
 import csv
 from functools import cache
 from importlib.resources import files

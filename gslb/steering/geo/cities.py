@@ -1,7 +1,5 @@
 """Finds a city by name or location, in the table that ships with gslb (see data/README.md)."""
 
-from __future__ import annotations
-
 import csv
 import difflib
 import math

@@ -1,7 +1,5 @@
 """The English names of countries. They are those of the Unicode CLDR, which browsers use, too."""
 
-from __future__ import annotations
-
 import difflib
 from functools import cache
 

@@ -11,8 +11,6 @@ reader in pure Python, because the one in C crashes the process on a damaged fil
 for queries and for building the prefix tables, which use gslb.steering.geo.mmdb_tree.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from abc import ABC, abstractmethod
@@ -21,7 +19,7 @@ from ipaddress import IPv4Address, IPv6Address
 from mmap import ACCESS_READ, mmap
 from pathlib import Path
 from types import SimpleNamespace
-from typing import ClassVar, Generic, TypeVar
+from typing import ClassVar
 
 from geoip2.database import MODE_FD, Reader
 from geoip2.errors import AddressNotFoundError
@@ -56,10 +54,7 @@ UNREADABLE = (
 _NO_RECORD = (AddressNotFoundError, AttributeError, *UNREADABLE)
 
 
-T_co = TypeVar("T_co", covariant=True)
-
-
-class GeoFile(ABC, Generic[T_co]):
+class GeoFile[T](ABC):
     """An open database that maps networks to values.
 
     Args:
@@ -79,7 +74,7 @@ class GeoFile(ABC, Generic[T_co]):
 
     def __init__(self, path: str | Path, *, mapped: bool = False) -> None:
         self.path = Path(path)
-        self._values: dict[int, T_co | None] = {}
+        self._values: dict[int, T | None] = {}
 
         try:
             with self.path.open("rb") as file:
@@ -110,10 +105,10 @@ class GeoFile(ABC, Generic[T_co]):
         self._check_kind()
 
     @abstractmethod
-    def value_of(self, record: object) -> T_co | None:
+    def value_of(self, record: object) -> T | None:
         """Return the value in a record, if it has one."""
 
-    def lookup(self, address: int, family: int) -> tuple[T_co | None, int]:
+    def lookup(self, address: int, family: int) -> tuple[T | None, int]:
         """Look up an address. Never raises.
 
         Returns:
@@ -135,7 +130,7 @@ class GeoFile(ABC, Generic[T_co]):
                 self._values[pointer] = None
         return self._values[pointer], length
 
-    def networks(self) -> Iterator[tuple[int, int, int, T_co | None]]:
+    def networks(self) -> Iterator[tuple[int, int, int, T | None]]:
         """Iterate over all networks, including the gaps, in address order and IPv4 first.
 
         IPv6 ranges that are aliases of IPv4 count as gaps (see gslb.steering.geo.ipv4_in_ipv6).
@@ -146,7 +141,7 @@ class GeoFile(ABC, Generic[T_co]):
         Raises:
             GeoError: The file is damaged.
         """
-        values: dict[int, T_co | None] = {}
+        values: dict[int, T | None] = {}
         try:
             for family, skip in ((4, frozenset()), (6, frozenset(RANGES))):
                 for first, length, pointer in self._tree.walk(family, skip):

@@ -16,8 +16,6 @@ A database's own records for these ranges are ignored, and the scope of another 
 cover them.
 """
 
-from __future__ import annotations
-
 # The first address and the prefix length of each range, in address order.
 RANGES = (
     (0, 96),  # ::/96

@@ -5,11 +5,8 @@ prefix table from the builder is installed, clients are looked up in the GeoIP d
 about 30 µs longer, and gives the same classes with narrower scopes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping
 from hashlib import blake2b
-from typing import TypeVar
 
 from gslb.model import ClientNetwork, Location, Service
 from gslb.steering.engine import policies, views
@@ -29,7 +26,6 @@ NETWORKS_CACHED = 65_536  # size of each chain's cache of classes by network
 SUBNETS_CACHED = 4096  # size of each chain's cache of private subnets
 
 Views = tuple[Hashable, ...]
-T = TypeVar("T")
 
 
 def chain_key(service: Service) -> bytes:
@@ -248,7 +244,7 @@ class Locator:
         return self._asn.holder(address, family) if self._asn is not None else ""
 
 
-def _look_up(database: GeoFile[T] | None, address: int, family: int) -> tuple[T | None, int]:
+def _look_up[T](database: GeoFile[T] | None, address: int, family: int) -> tuple[T | None, int]:
     """Like GeoFile.lookup, but uses the IPv4 address that an IPv6 address embeds."""
     if database is None:
         return None, 0

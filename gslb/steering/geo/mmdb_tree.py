@@ -7,8 +7,6 @@ ARCHITECTURE.md has the measurements. A damaged file raises only DamagedTree.
 The format is described in the MaxMind DB File Format Specification, version 2.0.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from mmap import mmap
 from struct import Struct

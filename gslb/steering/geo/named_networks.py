@@ -8,8 +8,6 @@ passes one on as the client subnet, DNS steers by the resolver's own address (RF
 unless the operator has given that network a meaning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import lru_cache

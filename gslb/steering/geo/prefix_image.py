@@ -10,8 +10,6 @@ that compiled code could read it, too:
              the views as JSON; `firsts4` for every /16
 """
 
-from __future__ import annotations
-
 import json
 import struct
 import sys

@@ -8,8 +8,6 @@ Before they merge, a database has millions of intervals. As Python objects, thes
 memory than the rest of the node. So they pass through iterators, and are stored only in arrays.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence, Sized

@@ -1,7 +1,5 @@
 """Compares the subdivisions that rules name with those that a GeoIP database has."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from gslb.model import Policy

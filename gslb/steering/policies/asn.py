@@ -8,8 +8,6 @@ rule's order, and the others are removed or ranked last. If it names no candidat
 is unknown, all candidates are kept. AS numbers come from a separate database, `geo.asn_database`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Hashable
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ candidate, all candidates are kept. DNS answers get a scope in which all clients
 (see gslb.steering.geo.prefixes).
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from dataclasses import dataclass, field
 from ipaddress import ip_network

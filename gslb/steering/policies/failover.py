@@ -3,8 +3,6 @@
 This is the active-passive failover of Route 53.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from dataclasses import dataclass
 

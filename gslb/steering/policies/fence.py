@@ -8,8 +8,6 @@ A policy only sees the regions that remain after health is considered, which is 
 fence. So this class only holds the rules, and `steering/restrictions.py` enforces them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from dataclasses import dataclass, field
 from typing import ClassVar

@@ -13,8 +13,6 @@ continents (AF AN AS EU NA OC SA). Countries and continents have separate keys, 
 and SA are codes of both. The policy follows Route 53's geolocation routing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, field
 from typing import ClassVar, cast

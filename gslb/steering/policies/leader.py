@@ -7,8 +7,6 @@ This class only marks the service: `health/services/leadership.py` finds the lea
 `steering/restrictions.py` enforces it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import ClassVar

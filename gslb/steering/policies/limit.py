@@ -5,8 +5,6 @@ it at the end of a chain. If a DNS answer has several regions, resolvers choose 
 because they reorder the records. If not all addresses fit, successive answers have different ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import Annotated

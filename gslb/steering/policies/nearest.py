@@ -10,8 +10,6 @@ The bias is that of Route 53's geoproximity routing: +b shortens a distance d to
 −b lengthens it to d / (1 − b/100). So +50 turns 150 km into 75 km, and −50 turns it into 300 km.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field

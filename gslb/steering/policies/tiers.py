@@ -8,8 +8,6 @@ and Envoy priority levels.
 A full region still counts as up for the clients that it sheds, so they stay in its group.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import Annotated

@@ -15,8 +15,6 @@ References:
     The smooth weighted round robin of nginx.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field

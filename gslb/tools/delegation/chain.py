@@ -1,7 +1,5 @@
 """Validates the signatures of a zone's DNSKEY and SOA records, as one name server serves them."""
 
-from __future__ import annotations
-
 import warnings
 from dataclasses import dataclass
 
@@ -67,6 +65,6 @@ def _is_signed(
         return False
     try:
         dns.dnssec.validate(records, signatures, {key.name: key}, now=now)
-    except (dns.exception.DNSException, ValueError):
+    except dns.exception.DNSException, ValueError:
         return False
     return True

@@ -4,8 +4,6 @@ Sources: RFC 1034 §4.2 (delegation and glue), RFC 9471 (glue in referrals), RFC
 RFC 7766 (TCP).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """The documents that `gslb zone delegation --json` prints."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

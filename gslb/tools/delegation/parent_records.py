@@ -1,7 +1,5 @@
 """Builds the records that the parent zone needs to delegate one of our zones."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from gslb.model import Record, host_of
@@ -67,4 +65,6 @@ def zone_file(records: Iterable[Record]) -> str:
         for record in records
     ]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)][:-1]
-    return "\n".join(" ".join((*map(str.ljust, row, widths), row[-1])) for row in rows)
+    return "\n".join(
+        " ".join((*map(str.ljust, row, widths, strict=False), row[-1])) for row in rows
+    )

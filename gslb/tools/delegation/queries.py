@@ -1,7 +1,5 @@
 """Queries the parent zone's servers and ours about a delegation, with limited concurrency."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno
@@ -196,7 +194,7 @@ async def _find_addresses(hosts: Iterable[str], unresolved: dict[str, str]) -> l
     async def resolve(host: str) -> list[ServerAddress]:
         try:
             answer = await dns.asyncresolver.resolve_name(host, lifetime=RESOLVE_S)
-        except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+        except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
             return []
         except (dns.exception.DNSException, OSError) as error:
             unresolved[host] = _resolver_failure(error)

@@ -6,8 +6,6 @@ Each address is one server. `/health` responds with "ok". Any other path returns
 server, and the request as the server received it, unless server_faults.py interferes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -4,8 +4,6 @@ The edges forward clicks through a Unix socket in the demo's private folder (adm
 one line of JSON in each direction. gslb isn't notified of a fault: it must detect it by itself.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

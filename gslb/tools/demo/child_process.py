@@ -4,8 +4,6 @@ Run as a script, this file sets PR_SET_PDEATHSIG and then executes the command. 
 do the same, but it isn't safe in a program with threads.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

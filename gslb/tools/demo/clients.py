@@ -1,7 +1,5 @@
 """The demo's clients: DNS with a client subnet, and HTTP without following redirects."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json
@@ -11,7 +9,6 @@ import ssl
 import struct
 from dataclasses import dataclass
 from ipaddress import ip_network
-from typing import TypeVar
 from urllib.parse import urlsplit
 
 import dnslib
@@ -22,8 +19,6 @@ from gslb.common.resolver.dns_message import MalformedMessage, data_text, edns_o
 from gslb.errors import GslbError
 from gslb.http.tls.contexts import tls_reason
 from gslb.model.units import port_of
-
-T = TypeVar("T")
 
 TIMEOUT_S = 1.0
 BODY_MAX_BYTES = 1 << 20
@@ -136,7 +131,7 @@ class HttpReply:
             raise NoAnswer(f"not JSON: {self.body[:80]!r}") from error
         return dict(document)
 
-    def parse(self, document_type: type[T]) -> T:
+    def parse[T](self, document_type: type[T]) -> T:
         """Parse the body as JSON, and validate it.
 
         Raises:

@@ -4,8 +4,6 @@ Each is a process group, started with the same command that a user would type. T
 written to a file, so that it can be killed, stopped and continued from a shell.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

@@ -11,8 +11,6 @@ than half the CPU time, but uses two private names of fakeredis. pyproject.toml 
 only the versions that were tested.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

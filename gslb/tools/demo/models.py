@@ -1,7 +1,5 @@
 """The JSON documents that the demo's processes exchange."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 

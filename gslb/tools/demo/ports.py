@@ -1,7 +1,5 @@
 """Finds and waits for loopback ports, for the demo, its scaling driver and drills."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import socket
@@ -28,7 +26,7 @@ def free_port(except_for: Container[int] = ()) -> int:
     """
     try:
         first_ephemeral = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         first_ephemeral = 32_768  # Linux's default
     # Use the ephemeral range, too, if it leaves too few other ports.
     highest = first_ephemeral if first_ephemeral > LOWEST + TRIES_MAX else 65_536

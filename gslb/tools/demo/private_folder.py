@@ -1,7 +1,5 @@
 """The demo's private folder, and the lock that prevents a second demo from starting."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -6,8 +6,6 @@ It works only within `gslb demo`, which sets two environment variables: the fold
 and the process whose exit stops all servers. docs/howto/servers.md explains how to write your own driver.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -4,8 +4,6 @@ A fault is a file in the cluster's folder, such as `eu-west.fault`, which contai
 fault. The servers read it for each request, so it also applies to those that autoscaling adds.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Literal
 

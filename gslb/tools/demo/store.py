@@ -1,7 +1,5 @@
 """The store that the demo's nodes share: Redis or Valkey if installed, otherwise fakeredis."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib.util
 import shutil

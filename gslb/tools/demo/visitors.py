@@ -6,8 +6,6 @@ Each visitor sends a DNS query with its client subnet to one of the edges, cache
 TTL, and sends requests to that region. The dashboard then shows where clients go and how they move.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

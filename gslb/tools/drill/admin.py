@@ -1,7 +1,5 @@
 """The requests that a drill sends to the admin API of an edge."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

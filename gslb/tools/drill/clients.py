@@ -11,8 +11,6 @@ A fault of the servers that their checks don't see needs other DNS clients: each
 network, sends a request every ROUND_S, and notes which region's server has responded.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import threading

@@ -4,8 +4,6 @@ A faulty hop is placed in front of each region, at the region's `url`. Nodes and
 this hop. Clients use a second one, so that the two paths can be cut separately.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import tempfile

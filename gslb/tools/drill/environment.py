@@ -1,7 +1,5 @@
 """Derives from the configuration where a drill's clients send their queries and requests."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ Nodes and clients see a real network fault, and gslb needs no code to simulate o
 all hops of a drill. Their mode can be changed at any time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading
@@ -87,7 +85,7 @@ class FaultyHop:
             finally:
                 upstream_writer.transport.abort()
                 self.writers.discard(upstream_writer)
-        except (OSError, asyncio.CancelledError):
+        except OSError, asyncio.CancelledError:
             pass  # one side has closed, or the drill ends: the rest is closed below
         finally:
             writer.transport.abort()

@@ -16,8 +16,6 @@ Errors that are too rare for these tests, such as those of logins, add up over t
 `Judge.suspect_errors`.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict, deque
 from collections.abc import Collection, Iterator, Mapping, Sequence

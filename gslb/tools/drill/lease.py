@@ -4,13 +4,10 @@ A drill sets no silence. A region that an override takes out raises no alert, an
 page only if clients fail there (control/problems/component.py). So every page is unexpected.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
-from typing import TypeVar
 
 from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
@@ -23,8 +20,6 @@ from gslb.tools.drill.admin import DrilledEdge
 # The difference leaves time for two requests to a dead edge, and then one to a distant edge.
 LEASE_S = 20
 RENEW_S = 4.0
-
-T = TypeVar("T")
 
 
 class DrillInterrupted(GslbError):
@@ -155,7 +150,7 @@ class DrillLease:
             lambda url: client.request_json(url, "/overrides", method="POST", body=body)
         )
 
-    def _at_any_edge(self, request: Callable[[AdminUrl], T]) -> T:
+    def _at_any_edge[T](self, request: Callable[[AdminUrl], T]) -> T:
         """Try the edges in turn, starting with `edge`. A conflict is final."""
         errors = []
         for edge in sorted(self._edges, key=lambda edge: edge is not self.edge):

@@ -3,8 +3,6 @@
 steps.py makes the decisions. All requests go to the edges, and there is no thread.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections import defaultdict

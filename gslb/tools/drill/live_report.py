@@ -1,7 +1,5 @@
 """The report of a live drill, as `--json` prints it and as text."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime

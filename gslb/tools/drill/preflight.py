@@ -3,8 +3,6 @@
 This module asks an edge for the facts, and preflight_checks.py judges them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@ Each check has three outcomes. Missing evidence is neither a success nor a findi
 that doesn't answer says nothing about the delegation, and so is `Unchecked`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass

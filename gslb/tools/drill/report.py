@@ -3,8 +3,6 @@
 All times are in seconds since the injection of the fault; earlier times are negative.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import Counter, defaultdict

@@ -1,7 +1,5 @@
 """Runs a drill on a local cluster: pre-checks, clients, fault, recovery, report."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable
@@ -113,7 +111,7 @@ def run_drill(target: LocalTarget, spec: DrillSpec, progress: Progress) -> Drill
     def state() -> str:
         try:
             regions = target.edge.status().regions
-        except (client.NodeUnreachable, client.NodeRefused):
+        except client.NodeUnreachable, client.NodeRefused:
             return ""
         return regions[spec.region].state if spec.region in regions else ""
 

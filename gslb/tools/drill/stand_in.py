@@ -4,8 +4,6 @@ A local drill must contact nothing real. So its configuration starts empty, and 
 that are listed here are copied. None of them may name a peer, a program or a file to write.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import secrets

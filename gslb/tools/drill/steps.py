@@ -19,8 +19,6 @@ standby's usual clients, so its new session stays, and is reported. Its connecti
 TTL, as after any failback (control/overrides/client_return.py).
 """
 
-from __future__ import annotations
-
 import math
 import shlex
 from collections import defaultdict, deque

@@ -1,7 +1,5 @@
 """The steps of a planned switchover, for the services that a live drill must not move."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

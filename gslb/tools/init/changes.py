@@ -1,7 +1,5 @@
 """Adds edges, regions and hosts to a cluster's folder, and removes them: all files change, or none."""
 
-from __future__ import annotations
-
 import copy
 import os
 import shutil

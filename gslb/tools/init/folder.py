@@ -1,7 +1,5 @@
 """Generates the files of a new cluster, checks them, and writes them all or not at all."""
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

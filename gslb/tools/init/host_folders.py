@@ -1,7 +1,5 @@
 """Reads the folder of a cluster, and derives from it what each host needs."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Mapping

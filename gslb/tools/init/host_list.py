@@ -5,8 +5,6 @@ floating address or that of a load balancer belongs to none. A region needs no e
 only host has the published address.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

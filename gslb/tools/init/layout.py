@@ -4,8 +4,6 @@ Each parser returns a value in canonical form, or raises `GslbError` with a reme
 get into files and paths.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ The record is written together with the files of each step. So after an interrup
 lost or made twice. cli/recovery.py has the order of the steps.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

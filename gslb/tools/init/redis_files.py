@@ -5,8 +5,6 @@ cluster's own authority signs the certificate of each Redis. So its URL has no s
 need no new file for another one.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Sequence
 from contextlib import suppress
@@ -106,7 +104,7 @@ def _certificate(
     public_key = _load_key(key).public_key()
     signer = _load_key(authority_key or key)
     is_authority = name == AUTHORITY_NAME
-    # Since Python 3.13, clients require the key usage and both key identifiers.
+    # Python's clients require the key usage and both key identifiers.
     usage = x509.KeyUsage(
         digital_signature=True,
         key_cert_sign=is_authority,

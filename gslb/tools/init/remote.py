@@ -1,7 +1,5 @@
 """Runs ``gslb install`` on another host, with ssh."""
 
-from __future__ import annotations
-
 import io
 import secrets
 import shlex

@@ -3,8 +3,6 @@
 ruamel.yaml's round trip would keep the comments, but change the indentation and the line breaks.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The texts of the configuration files that ``gslb init`` writes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 

@@ -3,8 +3,6 @@
 Region names appear in latency records and in the host names of AWS load balancers.
 """
 
-from __future__ import annotations
-
 from gslb.model import Location
 
 AWS_REGIONS = {

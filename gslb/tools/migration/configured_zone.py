@@ -3,8 +3,6 @@
 What is written there stays. An import only adds keys, and reports what contradicts the export.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Converts the record sets of a Route 53 zone into ordinary records and services."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 

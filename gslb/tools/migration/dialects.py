@@ -5,8 +5,6 @@ isn't understood is left unchanged for the master file parser to validate.
 docs/howto/migration.md#zone-files-of-providers names the providers.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections import Counter

@@ -5,8 +5,6 @@ the CNAME chain are ignored, as is the difference between NODATA and NXDOMAIN. W
 client selects the answer, only the possible answers are compared, not their shares.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

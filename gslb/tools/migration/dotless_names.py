@@ -4,8 +4,6 @@ In a master file, `MX 1 mx.example.net` means mx.example.net.example.org. Some p
 that for mx.example.net, and nothing in the file says which is meant. So the user has to choose.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Literal, NamedTuple
 

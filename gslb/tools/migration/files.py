@@ -1,7 +1,5 @@
 """Renders an imported zone as `gslb.yaml`, a file for each region, and a master file."""
 
-from __future__ import annotations
-
 import itertools
 import textwrap
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

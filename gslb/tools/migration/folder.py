@@ -1,7 +1,5 @@
 """Reads the configuration folder into which a zone is imported, and writes the new files."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Mapping
 from contextlib import ExitStack

@@ -4,8 +4,6 @@ Source: Amazon Route 53 Developer Guide, "How Amazon Route 53 determines whether
 healthy" and "Values that you specify when you create or update health checks".
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass

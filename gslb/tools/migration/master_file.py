@@ -1,7 +1,5 @@
 """Reads the master file of a migrating domain, using the configuration loader to parse it."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Iterator
 from dataclasses import replace

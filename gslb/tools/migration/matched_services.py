@@ -3,8 +3,6 @@
 Such a region has its own health and location, which replace those of the records.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from urllib.parse import urlsplit
 

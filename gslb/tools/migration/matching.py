@@ -1,7 +1,5 @@
 """Finds the configured region to which a record's addresses belong, or the user's choice."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from gslb.common.patterns import wildcard_matcher

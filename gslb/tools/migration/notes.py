@@ -1,7 +1,5 @@
 """Collects what an import couldn't translate exactly: notes, and differences to accept."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from gslb.common.text import one_line

@@ -1,7 +1,5 @@
 """Queries the current name server of a migrating domain, with limited concurrency and rate."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Assigns a region to each endpoint of an imported zone, sharing regions where possible."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Mapping, Sequence

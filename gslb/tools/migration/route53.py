@@ -9,8 +9,6 @@ The AWS CLI joins all pages and omits these keys, unless it gets `--no-paginate`
 it writes its own, `NextToken` (botocore's paginate.py).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -361,7 +359,7 @@ def _validate_type(kind: str) -> None:
     """Raise ValueError if `kind` isn't a record type."""
     try:
         dns.rdatatype.from_text(kind)
-    except (dns.exception.DNSException, ValueError):
+    except dns.exception.DNSException, ValueError:
         raise ValueError(f"unknown record type {kind[:20]!r}") from None
 
 

@@ -1,7 +1,5 @@
 """Gives imported services routes where their regions have none, as after `gslb init`."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from dataclasses import replace
 

@@ -9,8 +9,6 @@ Source: Amazon Route 53 Developer Guide, "How Amazon Route 53 chooses records wh
 is configured" and "How health checks work in complex Amazon Route 53 configurations".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from fractions import Fraction

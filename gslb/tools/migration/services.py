@@ -1,7 +1,5 @@
 """Converts the names that have a Route 53 routing policy into services with policy chains."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

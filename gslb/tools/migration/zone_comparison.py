@@ -1,7 +1,5 @@
 """Compares the answers of a domain's old name server with those of the new configuration."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """A cluster for the tests of this folder: two regions with a Redis server each, and two edges (hosts.py)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 All are there at the same time, in one cluster of five hosts. Each is a problem of its own.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import itertools

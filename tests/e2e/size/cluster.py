@@ -4,8 +4,6 @@ One edge and one region run with gslb's commands. The other regions, and the 5,0
 nginx: 127.0.0.0/8 belongs to the loopback interface.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random

@@ -1,7 +1,5 @@
 """axe-core, which finds accessibility problems in a page. npm fetches it; it isn't committed."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

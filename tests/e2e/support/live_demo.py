@@ -1,7 +1,5 @@
 """`gslb demo` on a small sandbox, on a machine without Redis, and what a test needs to look at it."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Generates domains with nested zones, and states what a resolver must answer for their names."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from random import Random
 

@@ -31,7 +31,7 @@ class Scrapes:
         while not self._stop.wait(0.05):
             try:
                 now = self.read()
-            except (NoAnswer, KeyError, ValueError):  # control is being replaced
+            except NoAnswer, KeyError, ValueError:  # control is being replaced
                 continue
             self.fallen += [
                 (name, self.last[name], now[name])

@@ -278,7 +278,7 @@ async def serve(request, tmp_path):
 
             async def connect(data):
                 reader, writer = await connected(sock.getsockname(), data, **options)
-                # keeps it: since Python 3.12, a dropped writer closes its connection
+                # keeps it: a dropped writer closes its connection
                 stack.callback(writer.close)
                 stack.callback(writer.transport.abort)
                 return reader, writer

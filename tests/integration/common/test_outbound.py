@@ -34,7 +34,7 @@ def without_proxies(monkeypatch):
 
 @pytest.fixture
 def ca(tmp_path):
-    """A CA as most tutorials make it, which the default context of Python 3.13 refuses."""
+    """A CA as most tutorials make it, which Python's default context refuses."""
     request = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
     for options in (
         "-subj /CN=ca -out ca.pem -keyout ca.key",

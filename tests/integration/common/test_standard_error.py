@@ -172,7 +172,7 @@ def test_a_fork_warns_only_about_other_threads_than_that_of_the_log(other_thread
     program = PATIENT + textwrap.dedent(code)
     with UnreadOutput("pipe") as output, started(program, output.writer) as process:
         has_warned = "multi-threaded" in read_to_end(process, output)
-    assert has_warned == (other_threads > 0 and sys.version_info >= (3, 12))
+    assert has_warned == (other_threads > 0)
 
 
 def test_a_host_without_room_for_a_thread_still_gets_the_line():

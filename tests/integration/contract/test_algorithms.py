@@ -64,8 +64,7 @@ def drive(picker, count: int, concurrent: int) -> list[str]:
 def test_registered_options_are_a_frozen_dataclass_with_defaults(name):
     options = ALGORITHMS.get(name)()
     assert options.name == name
-    # frozen; with slots Python 3.11 says it as a TypeError
-    with pytest.raises((AttributeError, TypeError)):
+    with pytest.raises(AttributeError):  # frozen
         options.anything = 1
     assert options == ALGORITHMS.get(name)()
 

@@ -1,7 +1,5 @@
 """What every algorithm that goes by a key promises: its server, who moves when servers come and go, bounded loads."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Every registered policy through the same properties: a new policy's file is all that has to be written."""
 
-from __future__ import annotations
-
 import dataclasses
 import pickle
 from functools import cache

@@ -1,7 +1,5 @@
 """The script that adds up the requests of shared rate limits, in a real Redis."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

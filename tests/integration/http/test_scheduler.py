@@ -185,7 +185,7 @@ async def test_a_burst_is_accepted_in_small_steps_at_first(monkeypatch):
 async def test_a_server_that_closes_leaves_its_unix_socket_to_the_other_workers(
     tmp_path, monkeypatch
 ):
-    """Since Python 3.13, a server made by `create_unix_server` removes the file."""
+    """A server made by `create_unix_server` removes the file."""
     monkeypatch.chdir(tmp_path)  # the path of a socket must be short
     with (
         socket.create_server("shared", family=socket.AF_UNIX) as listening,

@@ -192,7 +192,7 @@ def test_the_sdist_builds_the_compiled_loop_and_no_bad_binary_is_used(
     sdist: Path, tmp_path: Path
 ) -> None:
     wheel = build_wheel(sdist, tmp_path)
-    assert "-cp311-abi3-linux_" in wheel.name
+    assert "-cp315-abi3-linux_" in wheel.name
     shutil.unpack_archive(wheel, tmp_path, "zip")
     assert python(tmp_path, tmp_path, WHICH_LOOP).stdout == "True \n"
 

@@ -42,7 +42,7 @@ class Unknown(str):
 
     __slots__ = ()
 
-    def __getattr__(self, name: str) -> "Unknown":
+    def __getattr__(self, name: str) -> Unknown:
         return self
 
 

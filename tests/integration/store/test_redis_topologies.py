@@ -215,11 +215,11 @@ async def test_a_name_is_resolved_again_when_its_server_has_become_a_replica(ser
 @pytest.mark.needs("redis-server")
 async def test_a_frozen_or_outdated_sentinel_is_passed_over(servers, monkeypatch):
     monkeypatch.setattr("gslb.store.redis_connection.HANDSHAKE_TIMEOUT_S", 0.3)
-    frozen = servers.start("frozen", free_port(), sentinel=True)
+    frozen = servers.start("frozen", free_port(), is_sentinel=True)
     servers.signal(signal.SIGSTOP)
     master = servers.start("master", free_port())
     outdated, current = (
-        servers.start(name, free_port(), f"sentinel monitor m 127.0.0.1 {port} 2", sentinel=True)
+        servers.start(name, free_port(), f"sentinel monitor m 127.0.0.1 {port} 2", is_sentinel=True)
         for name, port in (("outdated", free_port()), ("current", master))
     )
     for first in (frozen, outdated):
@@ -231,16 +231,16 @@ async def test_a_frozen_or_outdated_sentinel_is_passed_over(servers, monkeypatch
 @pytest.mark.needs("redis-cli", "redis-server")
 async def test_new_connections_ask_the_sentinel_that_answered_and_take_the_others_along(servers):
     old, new = (servers.start(name, free_port()) for name in ("old", "new"))
-    useless = servers.start("useless", free_port(), sentinel=True)
-    sentinel = servers.start(
-        "sentinel", free_port(), f"sentinel monitor m 127.0.0.1 {old} 2", sentinel=True
+    useless = servers.start("useless", free_port(), is_sentinel=True)
+    sentinel_port = servers.start(
+        "sentinel", free_port(), f"sentinel monitor m 127.0.0.1 {old} 2", is_sentinel=True
     )
-    store = patient_store(f"redis+sentinel://127.0.0.1:{useless},127.0.0.1:{sentinel}/m")
+    store = patient_store(f"redis+sentinel://127.0.0.1:{useless},127.0.0.1:{sentinel_port}/m")
     await until_it_works(store, itertools.count(1))
 
     # The old master stays writable, as when the Sentinels can't reach it.
-    servers.ask(sentinel, "sentinel", "remove", "m")
-    servers.ask(sentinel, "sentinel", "monitor", "m", "127.0.0.1", str(new), "2")
+    servers.ask(sentinel_port, "sentinel", "remove", "m")
+    servers.ask(sentinel_port, "sentinel", "monitor", "m", "127.0.0.1", str(new), "2")
     servers.ask(useless, "sentinel", "monitor", "m", "127.0.0.1", str(old), "2")
     await asyncio.gather(exchange(store, 100), exchange(store, 100))  # opens a second connection
     servers.ask(old, "flushall")
@@ -275,13 +275,13 @@ async def test_an_acl_user_follows_a_cluster_whose_only_configured_node_dies(ser
 @pytest.mark.needs("redis-server")
 async def test_a_url_of_the_wrong_kind_gets_a_remedy(servers, monkeypatch):
     single = servers.start("single", free_port(), f"{ACL} -time")
-    sentinel = servers.start("sentinel", free_port(), sentinel=True)
+    sentinel_port = servers.start("sentinel", free_port(), is_sentinel=True)
     remedies = {
         f"redis+cluster://127.0.0.1:{single}": "is not a Redis Cluster",
         f"redis+sentinel://127.0.0.1:{single}/m": "is not a Sentinel",
         f"redis://gslb:pass%25word@127.0.0.1:{single}": "give its user the permissions",
-        f"redis://127.0.0.1:{sentinel}": "write redis+sentinel://",
-        f"redis+sentinel://127.0.0.1:{sentinel}/m": "correct the name",
+        f"redis://127.0.0.1:{sentinel_port}": "write redis+sentinel://",
+        f"redis+sentinel://127.0.0.1:{sentinel_port}/m": "correct the name",
     }
     for url, remedy in remedies.items():
         assert remedy in await failure_of(url)

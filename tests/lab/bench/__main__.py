@@ -4,8 +4,6 @@ The measured server runs on core 0, the clients and the backends on core 1. A wr
 See docs/concepts/performance.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

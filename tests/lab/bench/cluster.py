@@ -1,7 +1,5 @@
 """The gslb of the DNS rows: an edge with one worker, and three regions that it sees as healthy."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

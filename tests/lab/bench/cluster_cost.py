@@ -5,8 +5,6 @@ nodes with gslb's own transport, answers the probes, and probes the real region.
 the IP packets of each real node, in both directions.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

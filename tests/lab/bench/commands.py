@@ -1,7 +1,5 @@
 """The CPU time of commands and of monitoring, in a small and a large configuration."""
 
-from __future__ import annotations
-
 import json
 import os
 import resource

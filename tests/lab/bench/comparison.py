@@ -1,7 +1,5 @@
 """Measures gslb and its peers by turns, and holds the results."""
 
-from __future__ import annotations
-
 import statistics
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The CPU time of a DNS answer: beside gdnsd and Knot, with many names, and with signatures."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

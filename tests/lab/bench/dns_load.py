@@ -8,8 +8,6 @@ resolvers send: random letter case in most, a third with a client subnet, half w
 one in ten AAAA, several payload sizes.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import socket
@@ -107,7 +105,7 @@ def run(todo: list[bytes], port: int, seconds: float) -> dict[str, int]:
         for _ in range(BURST):
             try:
                 reply = sock.recv(4096)
-            except (BlockingIOError, ConnectionRefusedError):
+            except BlockingIOError, ConnectionRefusedError:
                 break
             got += 1
             progress = True

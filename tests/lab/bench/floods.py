@@ -4,8 +4,6 @@ All sources are in 127.0.0.0/8, which needs no privilege. To overload servers in
 segmentation: each system call sends BURST packets from one source.
 """
 
-from __future__ import annotations
-
 import random
 import select
 import socket

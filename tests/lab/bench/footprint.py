@@ -1,7 +1,5 @@
 """The memory of an edge and a region node on two cores, with the sample configuration."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ The probe runner is the real one, in this process. One other process answers on 
 probe is shared. Every result must be good.
 """
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import random

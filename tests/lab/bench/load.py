@@ -1,7 +1,5 @@
 """One measured run: sends queries to a name server, and returns its CPU time for each answer in µs."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

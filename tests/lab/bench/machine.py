@@ -3,8 +3,6 @@
 CPU time is the scheduler's own (/proc/PID/task/*/schedstat): it holds on a noisy machine where a rate does not.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

@@ -1,7 +1,5 @@
 """The name servers that gslb is compared with, each with one thread and the same answers as gslb."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Writes the results of a run into docs/concepts/performance.md, with a chart."""
 
-from __future__ import annotations
-
 import os
 import platform
 import re

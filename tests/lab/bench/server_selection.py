@@ -5,8 +5,6 @@ could hide its work. The clock is read around every pick, and the cost of readin
 fastest counts, of several weightings the slowest. For hash algorithms, every pick has another client's address.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 The switch (tests/support/hosts/lossy_switch.py) drops and delays frames, so hosts see silence, as in a real network.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -5,8 +5,6 @@ regions start with the defaults, are changed to the row, and get all kinds of re
 hold (invariants.py), and each setting must keep its promises. Exits with 1 if a row fails.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

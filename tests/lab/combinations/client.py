@@ -1,7 +1,5 @@
 """The clients. They use the tests' own readers for HTTP/1, and the library h2."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
@@ -221,9 +219,7 @@ class Client:
         try:
             yield reader, writer
         finally:
-            # Python 3.11.2 fails here if both sides have already closed a connection with TLS.
-            with contextlib.suppress(AttributeError):
-                writer.transport.abort()
+            writer.transport.abort()
 
     # HTTP/1
 

@@ -3,8 +3,6 @@
 Timeouts are so long that no busy machine reaches them, except where a server never answers.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

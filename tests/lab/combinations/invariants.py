@@ -1,7 +1,5 @@
 """What is true in every row. Each function yields claims, as a promise does."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections import Counter

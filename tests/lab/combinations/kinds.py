@@ -1,7 +1,5 @@
 """The kinds of request that every row gets: at eu and at the front door, with each version of HTTP."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 

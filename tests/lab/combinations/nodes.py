@@ -1,7 +1,5 @@
 """The three nodes of a row, as an operator sees them: commands, metrics and logs."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

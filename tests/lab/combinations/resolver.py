@@ -1,7 +1,5 @@
 """The client of the edge's DNS server."""
 
-from __future__ import annotations
-
 import dns.edns
 import dns.message
 import dns.query

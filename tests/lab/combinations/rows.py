@@ -1,7 +1,5 @@
 """The rows of the covering array, a share of them, and the smallest row that still fails."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Runs one row: starts nodes with the defaults, changes them to the row, and checks invariants and promises."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -3,8 +3,6 @@
 A reload can change the protocol of a pool, so they recognise PROXY headers, TLS and HTTP/2 by the first bytes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,10 +1,8 @@
 """How a setting is defined: its values, what it writes into the files, and what it promises."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from tests.lab.combinations.draft import Draft
 
@@ -17,7 +15,6 @@ Row = Mapping[str, str]  # a value for each setting
 # What was looked at, what was seen there, and what should have been seen.
 Claims = Iterator[tuple[object, object, object]]
 Configure = Callable[[Draft, str], None]
-Promise = TypeVar("Promise", bound=Callable[["Trial", str], Claims])
 
 
 @dataclass
@@ -30,7 +27,7 @@ class Setting:
     is_fixed: bool
     promises: list[Callable[[Trial, str], Claims]] = field(default_factory=list)
 
-    def promise(self, promise: Promise) -> Promise:
+    def promise[Promise: Callable[[Trial, str], Claims]](self, promise: Promise) -> Promise:
         """Add what the setting does, whatever the others are. A promise that yields no claim has failed."""
         self.promises.append(promise)
         return promise

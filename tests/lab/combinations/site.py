@@ -1,7 +1,5 @@
 """The names, ports and keys that the rows of one process use, one after another."""
 
-from __future__ import annotations
-
 import base64
 from collections import defaultdict
 from pathlib import Path

@@ -1,14 +1,12 @@
 """A running row, as promises and invariants use it: they send requests, and look at what was seen."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.lab.combinations.client import Client, Request, Visit
 from tests.lab.combinations.draft import Draft
@@ -18,8 +16,6 @@ from tests.lab.combinations.servers import Arrival, Servers
 from tests.lab.combinations.setting import Row
 from tests.lab.combinations.site import ServerId
 from tests.support.clusters.sandbox import until
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -55,7 +51,7 @@ class Trial:
         has_left = self.row["drain"] == "region" and self.row["region_failover"] != "refuse"
         return "us" if has_left else "eu"
 
-    def _submit(self, work: Coroutine[None, None, T]) -> Future[T]:
+    def _submit[T](self, work: Coroutine[None, None, T]) -> Future[T]:
         return asyncio.run_coroutine_threadsafe(work, self._loop)
 
     def start_server(self, server: ServerId) -> None:
@@ -103,7 +99,7 @@ class Trial:
     def wait(condition: Callable[[], bool], what: str) -> None:
         until(condition, WAIT_S, what)
 
-    def collect(self, look: Callable[[int], T], count: int) -> set[T]:
+    def collect[T](self, look: Callable[[int], T], count: int) -> set[T]:
         """Call `look` with 0, 1, 2, … until it has given `count` different results."""
         numbers = itertools.count()
         found = set()

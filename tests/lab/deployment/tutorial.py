@@ -27,7 +27,7 @@ class Step:
     command: str
     shown: tuple[str, ...] = ()
 
-    def at(self, site: Site) -> "Step":
+    def at(self, site: Site) -> Step:
         """The same for each host of another region than Frankfurt."""
         command = self.command.replace("frankfurt", site.name).replace("Frankfurt", site.city)
         addresses = site.region_hosts.values()

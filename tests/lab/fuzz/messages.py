@@ -6,8 +6,6 @@ It changes the messages of tests/support/inputs/message_readers.py, and goes on 
 Exits with 1 if an input takes more than SLOW_MS, or raises something that isn't the parser's answer to bad input.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import sys

@@ -5,8 +5,6 @@ loop, as between a client, a proxy and a server, takes little of its time even i
 also stands while a thread reads or writes a temporary file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import math

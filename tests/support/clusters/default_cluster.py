@@ -3,8 +3,6 @@
 Unlike a Sandbox, it doesn't allow for a busy machine. Each node has one worker.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

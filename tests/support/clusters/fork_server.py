@@ -6,8 +6,6 @@ it forks, and the child takes over the command line, environment, streams and se
 same code as a normal start. `gslb demo` and `gslb drill` get a fork server of their own for the nodes that they start.
 """
 
-from __future__ import annotations
-
 import array
 import atexit
 import ctypes

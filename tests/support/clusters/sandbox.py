@@ -7,8 +7,6 @@ Workers apply a change a moment after their control process has reported it. `Sa
 `Sandbox.gslb` return only after that moment, so that a test can query a worker next.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import http.client

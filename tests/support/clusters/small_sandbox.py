@@ -1,7 +1,5 @@
 """A sandbox for tests that aren't about the size of a cluster or about timeouts: few processes, and long timeouts."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from unittest.mock import patch

@@ -7,8 +7,6 @@ Each change replaces the file atomically, so nodes may be running. Comments are 
 expanded; the order of keys is kept.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

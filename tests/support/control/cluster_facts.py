@@ -1,7 +1,5 @@
 """A cluster as one node may know it, for the tests of `GET /v1/cluster` and of the screen that shows it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

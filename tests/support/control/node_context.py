@@ -4,8 +4,6 @@ Tests get them from the fixture `new_node`. Nothing runs or listens: a test buil
 that it is about, and calls them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import tempfile

@@ -1,7 +1,5 @@
 """Reports as nodes write them to the shared store, and helpers that validate them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import astuple

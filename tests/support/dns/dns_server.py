@@ -1,7 +1,5 @@
 """A DNS server for tests, on UDP and TCP. dnspython encodes its answers; tests change its records while it runs."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import threading

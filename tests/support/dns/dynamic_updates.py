@@ -1,7 +1,5 @@
 """An edge whose zone takes dynamic updates, and nsupdate as the client."""
 
-from __future__ import annotations
-
 import base64
 import subprocess
 
@@ -65,6 +63,6 @@ def texts(
     resolver.lifetime = 20.0
     try:
         answer = resolver.resolve(name, dns.rdatatype.TXT, search=False)
-    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+    except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
         return []
     return sorted(b"".join(record.strings).decode() for record in answer)

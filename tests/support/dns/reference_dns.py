@@ -1,7 +1,5 @@
 """NSD, Knot and unbound for tests. The function with the name of each returns the command that runs it."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """A signed zone with a responder, signed by the real jobs. dnspython validates the answers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Sends the same packets to the Python loop and to the compiled loop of UdpServer, and compares them."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import random

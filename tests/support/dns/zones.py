@@ -1,7 +1,5 @@
 """Makes zones for tests as the configuration does, by the same builder."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from gslb.edge.dns.records import parse_record

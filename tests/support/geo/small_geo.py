@@ -1,7 +1,5 @@
 """The shipped GeoIP database with one location for each /16: an edge builds its tables in 0.3 s, not in 4 s."""
 
-from __future__ import annotations
-
 import atexit
 import fcntl
 import ipaddress

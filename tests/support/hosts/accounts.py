@@ -1,7 +1,5 @@
 """Runs something as another account of this host, in a child process. Needs root."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

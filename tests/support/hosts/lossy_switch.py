@@ -5,8 +5,6 @@ ends. An input line such as `[["a", "b", {"loss": 0.3}]]` sets the `Link` from o
 with an empty line when all links of the line are active.
 """
 
-from __future__ import annotations
-
 import heapq
 import json
 import os

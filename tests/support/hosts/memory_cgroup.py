@@ -4,8 +4,6 @@ It needs cgroup v1. In version 2, a group that has processes can't pass the memo
 require changes to groups that aren't ours.
 """
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Hosts in network namespaces on one switch, each with any address: real servers run there on their usual ports."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json

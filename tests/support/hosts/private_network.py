@@ -3,8 +3,6 @@
 gslb exempts loopback addresses from its limits for each client, so a load from 127.0.0.1 would not test them.
 """
 
-from __future__ import annotations
-
 import ctypes
 import ipaddress
 import resource

@@ -8,8 +8,6 @@ With a memory limit, each is like a small VM: it has one core, and no swap. A ca
 that has read it first, so such a host has its own copies of Python and Redis, and a real disk instead of a tmpfs.
 """
 
-from __future__ import annotations
-
 import compileall
 import contextlib
 import os

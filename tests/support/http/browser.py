@@ -1,7 +1,5 @@
 """A headless Chromium, driven by the DevTools protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -3,8 +3,6 @@
 They run in threads, so that a test can block, and on real sockets, so that other processes can reach them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import threading

@@ -1,7 +1,5 @@
 """A client of HTTP/2 by the library h2, which shares no code with nghttp2."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A server of HTTP/2 by the library h2, which shares no code with nghttp2. `serving` makes the handler of a Backend."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Counters in private memory."""
 
-from __future__ import annotations
-
 import mmap
 
 from gslb.balancer.server_stats import ServerStats, stats_of

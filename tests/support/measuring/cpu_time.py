@@ -7,7 +7,7 @@ import statistics
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 LIMIT_S = 0.1  # of CPU time for one call
 TICK_S = 0.01  # the timer is only this exact
@@ -17,8 +17,6 @@ NOISE_S = 0.005  # allowed on top: times below a millisecond are too inexact to 
 REPEATS = 3
 # of the loop in `slowness`, on the machine where the limits of tests were chosen
 REFERENCE_S = 0.005
-
-T = TypeVar("T")
 
 
 class TooSlow(BaseException):  # nothing on its way may catch it
@@ -77,7 +75,7 @@ def slowness() -> float:
     return max(1.0, taken_s / REFERENCE_S)
 
 
-def grows_too_fast(make: Callable[[int], T], function: Callable[[T], object], size: int) -> bool:
+def grows_too_fast[T](make: Callable[[int], T], function: Callable[[T], object], size: int) -> bool:
     """Whether the time for an input of `make` grows faster than its size, from `size` on."""
     short = make(size)
     long = make(FACTOR * size)

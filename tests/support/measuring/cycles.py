@@ -1,7 +1,5 @@
 """Finds what only the garbage collector can free. A worker runs it so rarely that such objects are a leak."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 from collections.abc import Iterator

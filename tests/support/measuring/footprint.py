@@ -3,8 +3,6 @@
 Nothing here knows a particular table, so one that is added later is measured, too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import gc

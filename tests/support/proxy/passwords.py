@@ -1,7 +1,5 @@
 """Lines of htpasswd files, and the requests of their users."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 

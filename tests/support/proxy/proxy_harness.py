@@ -1,7 +1,5 @@
 """Shared by the tests of the proxy: backends that record their requests, small plans, and a raw HTTP client."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.client

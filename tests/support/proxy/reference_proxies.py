@@ -1,7 +1,5 @@
 """Runs nginx, HAProxy, Traefik and Apache: tests compare gslb with them, or use them as servers."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

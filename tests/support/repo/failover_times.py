@@ -4,8 +4,6 @@
 `python -m tests.support.repo.failover_times`.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A real `redis-server` on loopback for tests: it starts empty, and a test can stop, freeze and restart it."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Real Redis servers in larger setups: a master with a replica and three Sentinels, and a Redis Cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import socket
@@ -22,7 +20,7 @@ class RedisServers:
         self.folder = folder
         self._running: dict[str, subprocess.Popen[bytes]] = {}
 
-    def start(self, name: str, port: int, *lines: str, sentinel: bool = False) -> int:
+    def start(self, name: str, port: int, *lines: str, is_sentinel: bool = False) -> int:
         """Starts one; `lines` are added to its configuration file."""
         folder = self.folder / name
         folder.mkdir()
@@ -30,7 +28,7 @@ class RedisServers:
         if not any(line.startswith("port ") for line in lines):
             base.append(f"port {port}")
         (folder / "conf").write_text("\n".join(base) + "\n")
-        command = ["redis-server", str(folder / "conf"), *(["--sentinel"] if sentinel else [])]
+        command = ["redis-server", str(folder / "conf"), *(["--sentinel"] if is_sentinel else [])]
         self._running[name] = subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL
         )
@@ -91,7 +89,7 @@ def sentinels(folder: Path) -> Iterator[tuple[RedisServers, str]]:
                 "sentinel down-after-milliseconds gslb 1500",
                 "sentinel failover-timeout gslb 2000",
             )
-            ports.append(servers.start(f"sentinel-{number}", free_port(), *lines, sentinel=True))
+            ports.append(servers.start(f"sentinel-{number}", free_port(), *lines, is_sentinel=True))
         deadline = time.monotonic() + START_S
         while time.monotonic() < deadline:
             sentinel_views = [servers.ask(port, "sentinel", "master", "gslb") for port in ports]

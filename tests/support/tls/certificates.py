@@ -1,7 +1,5 @@
 """A certificate authority for tests. It makes each certificate when a test needs it; the repository holds none."""
 
-from __future__ import annotations
-
 import ipaddress
 import time
 from dataclasses import dataclass
@@ -127,7 +125,7 @@ class Authority:
                 critical=False,
             )
         )
-        # since 3.13, Python's default context refuses an authority without this extension
+        # Python's default context refuses an authority without this extension
         if authority:
             usage = x509.KeyUsage(
                 key_cert_sign=True,

@@ -1,7 +1,5 @@
 """Pebble, Let's Encrypt's ACME server for tests. It queries one DNS server for the challenges."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

@@ -3,8 +3,6 @@
 Any split of the bytes gives the same result as the standard library's reader.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import io

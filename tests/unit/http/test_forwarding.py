@@ -1,7 +1,5 @@
 """What of a head is forwarded: lines left out, lines added, nothing between them touched."""
 
-from __future__ import annotations
-
 import pytest
 
 from gslb.errors import HttpError

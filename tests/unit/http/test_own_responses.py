@@ -1,7 +1,5 @@
 """What the proxy says itself."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

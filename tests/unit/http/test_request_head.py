@@ -1,7 +1,5 @@
 """Request heads: what is read from them, and what is refused. See also test_heads_reference.py."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

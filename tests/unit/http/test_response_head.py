@@ -1,7 +1,5 @@
 """Response heads: what is read from them, corrected and refused. See also test_heads_reference.py."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 

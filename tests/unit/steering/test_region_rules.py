@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from gslb.model import Candidate, Location, Region, State
 from gslb.steering.region_rules import Others, apply_rules
 

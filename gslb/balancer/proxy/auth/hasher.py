@@ -7,8 +7,6 @@ A request is a line with a hash, and a password in hexadecimal. The reply is a l
 the CPU time in seconds. The child ends when its input does, so it never outlives its worker.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

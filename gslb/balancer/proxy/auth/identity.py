@@ -1,7 +1,5 @@
 """Replaces the fields in which single sign-on names the user. A server believes them, so no client may."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from gslb.balancer.proxy.exchange import HttpExchange

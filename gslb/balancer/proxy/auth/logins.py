@@ -11,11 +11,8 @@ An upload meets the step twice: `admit_upload` refuses it before its body is rea
 head once the body is buffered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import TypeVar
 
 from gslb.balancer.proxy.auth import passwords, sign_on
 from gslb.balancer.proxy.auth.identity import filter_trailers, set_identity
@@ -45,8 +42,6 @@ from gslb.model import Auth, Balancer, ForwardAuth, Route
 
 # The realm is fixed, because browsers no longer show it.
 _BASIC_CHALLENGE = b'WWW-Authenticate: Basic realm="Restricted", charset="UTF-8"\r\n'
-
-_Answer = TypeVar("_Answer")
 
 
 class Logins:
@@ -222,7 +217,7 @@ class _LoginWait:
     def _is_wanted(self) -> bool:
         return self._exchange.request.attempt == self._attempt
 
-    def end(self, judge: Callable[[_Answer], LoginResult], answer: _Answer) -> None:
+    def end[T](self, judge: Callable[[T], LoginResult], answer: T) -> None:
         if self not in self._waits:
             return
         self.cancel()

@@ -12,8 +12,6 @@ Wrong passwords may take only a share of the time, so guessing makes the other l
 with the fewest recent attempts go first, which puts a user ahead of the guessers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import binascii
 import os

@@ -1,7 +1,5 @@
 """What single sign-on asks its pool, and what the answer means for the client's request."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache, partial
 from http import HTTPStatus

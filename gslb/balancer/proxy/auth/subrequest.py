@@ -4,8 +4,6 @@ It is an UpstreamRequest like any other, so it has the pool's algorithm, queue, 
 retries and breakers. This module stands in for the client that such a request usually has.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext

@@ -4,8 +4,6 @@ A body with a Content-Length is refused before it is read. A chunked one is refu
 chunk that would exceed the limit, so no server gets more than the limit, or the end of such a body.
 """
 
-from __future__ import annotations
-
 from gslb.balancer.routing.request_limits import RequestLimits
 from gslb.common.limit_log import LimitLog
 from gslb.errors import HttpError

@@ -6,8 +6,6 @@ the phase STREAMING until the client has the rest. So timeouts, drains and the a
 like any other response that is on its way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

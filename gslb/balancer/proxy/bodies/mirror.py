@@ -4,8 +4,6 @@ Copies never delay clients: their number is limited, long bodies are not mirrore
 its own connection. Requests that could not be mirrored are counted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable, Iterable
@@ -98,7 +96,7 @@ class RequestMirroring:
                 writer.write(_COPY_EDITS.apply_to_message(request))
                 first_data = await reader.read(READ_BYTES)
                 await _discard_response(reader, first_data)
-        except (OSError, TimeoutError, HttpError):
+        except OSError, TimeoutError, HttpError:
             pass  # counted below
         finally:
             pool.ended(server)

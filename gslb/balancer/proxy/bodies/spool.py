@@ -15,8 +15,6 @@ is read. If it waited until the file is empty, a server would be kept waiting fo
 client needs for a gigabyte, and would give up.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os
@@ -413,7 +411,7 @@ class _TemporaryFile:
         assert self._file is not None
         try:
             size = _NOWAIT and os.preadv(self._file.fileno(), (_read_buffer,), offset, _NOWAIT)
-        except (OSError, NotImplementedError):
+        except OSError, NotImplementedError:
             return b""
         return bytes(_read_buffer) if size == BLOCK_BYTES else b""
 

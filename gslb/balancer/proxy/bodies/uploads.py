@@ -8,8 +8,6 @@ A body that has fit in memory becomes part of `UpstreamRequest.message`. A large
 spool, from which a `SpooledUpload` sends it after the message, once for each try.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 

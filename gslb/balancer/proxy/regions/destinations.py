@@ -14,8 +14,6 @@ The first line prevents loops, the next three keep rule 25 of RULES.md, and the 
 Nothing here changes a request or a pool, so a test can try every combination.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import NamedTuple

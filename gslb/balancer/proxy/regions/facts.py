@@ -1,7 +1,5 @@
 """What destinations.py and local_service.py decide on: the facts of a request, and of the regions."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cached_property
 from typing import NamedTuple

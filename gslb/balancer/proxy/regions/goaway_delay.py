@@ -12,8 +12,6 @@ The DNS step of a drill is shorter than the delay, and has to see clients arrive
 the connections from before the step wait only for the TTL.
 """
 
-from __future__ import annotations
-
 from gslb.balancer.proxy.client_side import ClientSide
 from gslb.balancer.proxy.regions.facts import KnownRegions
 

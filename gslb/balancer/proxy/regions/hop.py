@@ -3,8 +3,6 @@
 http/region_hop.py has its format. The edges' front doors send the same field.
 """
 
-from __future__ import annotations
-
 from gslb.balancer.proxy.exchange import HttpExchange
 from gslb.balancer.proxy.regions.facts import RequestSite
 from gslb.balancer.proxy.runtime import Runtime

@@ -4,8 +4,6 @@
 - A pool *fails open* if it uses servers whose checks fail, because it has no others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from gslb.balancer.proxy.regions.facts import KnownRegions, RequestFacts, RequestSite

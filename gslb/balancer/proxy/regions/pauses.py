@@ -1,7 +1,5 @@
 """A worker's part in `gslb pause`: which requests are paused, and what control hears of them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 

@@ -24,8 +24,6 @@ repeated in another region.
 This module decides, and the RequestHandler carries that out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from gslb.balancer.primary_wait import PrimaryTimer, lacks_leader

@@ -4,8 +4,6 @@
 its region, and hop.py signs it. The result is a verdict, which the RequestHandler carries out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from http import HTTPStatus
 

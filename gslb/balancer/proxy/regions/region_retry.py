@@ -21,8 +21,6 @@ also if the response would log its user out.
 docs/concepts/outcomes.md#retries-in-another-region has the rules.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from http import HTTPStatus

@@ -15,8 +15,6 @@ If us-east has another route for example.com than for www, it hands that request
 eu-west serves it after all.
 """
 
-from __future__ import annotations
-
 from gslb.balancer.proxy.exchange import CompiledRoute, HttpExchange
 from gslb.balancer.proxy.regions.facts import RequestSite
 from gslb.balancer.routing.router import Router

@@ -20,8 +20,6 @@ docs/concepts/outcomes.md follows an incident from its detection to the return o
 A live drill also forwards a share of the networks, but that of all pools: see `move_for_drill`.
 """
 
-from __future__ import annotations
-
 from gslb.balancer.proxy.exchange import Forward, HttpExchange
 from gslb.balancer.proxy.placement import MOVED
 from gslb.balancer.proxy.regions.destinations import ForDrain, ForSpillover

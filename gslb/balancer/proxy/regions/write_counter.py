@@ -1,7 +1,5 @@
 """Counts the requests that may write with a manual failback. See control/overrides/provisional_holds.py."""
 
-from __future__ import annotations
-
 from gslb.balancer.proxy.exchange import HttpExchange, Step
 from gslb.balancer.retry_policy import SAFE_METHODS
 from gslb.balancer.routing.pool_services import service_of_host

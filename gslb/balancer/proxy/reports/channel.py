@@ -1,7 +1,5 @@
 """The interface through which a worker's proxy reports to control."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 

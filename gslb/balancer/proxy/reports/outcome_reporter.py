@@ -6,8 +6,6 @@ REPORT_INTERVAL_S, and successes once a second. `balancer/breakers/outcomes.py` 
 failures are too many.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence

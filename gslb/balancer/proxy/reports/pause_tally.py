@@ -1,7 +1,5 @@
 """Counts what a pause means for the requests of one worker, for the output of `gslb pause`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

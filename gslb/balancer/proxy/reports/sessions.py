@@ -10,8 +10,6 @@ If several answers in a row are late, control or Redis is slow or down. Then no 
 a test lookup is answered in time.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple

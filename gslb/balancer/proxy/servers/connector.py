@@ -3,8 +3,6 @@
 Most requests reuse a connection. A new one is opened if none is idle.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

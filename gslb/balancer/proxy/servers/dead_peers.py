@@ -5,8 +5,6 @@ can't decide this: the region may be drained, or up for all other sites. The sam
 an HTTP/2 connection to a server, on which all new requests would wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

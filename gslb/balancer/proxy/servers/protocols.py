@@ -5,8 +5,6 @@ more than 8 KiB (4 KiB before 1.19.7), or if a request has trailers. Such a requ
 those of other clients with it.
 """
 
-from __future__ import annotations
-
 import re
 from enum import Enum, auto
 
@@ -27,10 +25,6 @@ class UpstreamProtocol(Enum):
     HTTP2_OPTIONAL = auto()  # if the server turns out not to speak it, its requests use HTTP/1.1
 
 
-# Read for each forwarded request, and the attributes of an Enum are slow in Python 3.11.
-_HTTP2_OPTIONAL = UpstreamProtocol.HTTP2_OPTIONAL
-
-
 def protocols_of(pool: Pool) -> tuple[UpstreamProtocol, UpstreamProtocol | None]:
     """Return the protocol for most requests of a pool, and the alternative for some others."""
     if pool.http2:
@@ -42,7 +36,7 @@ def protocols_of(pool: Pool) -> tuple[UpstreamProtocol, UpstreamProtocol | None]
 
 def needs_alternative(alternative: UpstreamProtocol, request: bytes) -> bool:
     """Whether this HTTP/1.1 request takes the alternative protocol of `protocols_of`."""
-    if alternative is _HTTP2_OPTIONAL:
+    if alternative is UpstreamProtocol.HTTP2_OPTIONAL:
         return request.startswith(b"POST ") and grpc.is_call(request) and _may_share(request)
     return not _may_share(request)
 

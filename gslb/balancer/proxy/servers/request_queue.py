@@ -20,8 +20,6 @@ Requests that wait for a primary or a restart (primary.py) are *parked*. They co
 and keep their order. But others may pass them, because a pool can also serve services that needn't wait.
 """
 
-from __future__ import annotations
-
 import heapq
 import logging
 from collections import deque

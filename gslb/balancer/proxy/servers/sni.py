@@ -7,8 +7,6 @@ Clients choose these names, and can invent any number of them. A name is therefo
 it has a connection, and the idle connections of all names share one limit.
 """
 
-from __future__ import annotations
-
 import re
 from collections import OrderedDict
 from collections.abc import Generator

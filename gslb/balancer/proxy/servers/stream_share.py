@@ -4,8 +4,6 @@ streams.py decides what a stream is. Of 10 slots, streams get 7, in all workers 
 As in `selection/inflight.py`, workers that check at the same moment may each admit the last one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from gslb.balancer.pool import PoolState

@@ -5,8 +5,6 @@
 `Upstream.data_received` is one half of the hot path, and `Connection.data_received` is the other.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -4,8 +4,6 @@
 failure, `RequestRetries.try_failed` does what `balancer/retry_policy.py` decides.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 from http import HTTPStatus

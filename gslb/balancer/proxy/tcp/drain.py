@@ -4,8 +4,6 @@ Those of clients leave with the last session, as tunnels do. Internal connection
 servers need their database for the requests that they still serve, and have no other way to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from gslb.balancer.routing.pool_services import internal_pools

@@ -1,7 +1,5 @@
 """How a TCP connection has ended, and its line in the access log."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from gslb.balancer.proxy.servers.pool import ProxyPool

@@ -9,8 +9,6 @@ While a pool with `role: primary` has none, new connections wait (see balancer/p
 With `single_active`, they wait in the same way until the checks have noticed a dead server.
 """
 
-from __future__ import annotations
-
 import asyncio
 import select
 import socket

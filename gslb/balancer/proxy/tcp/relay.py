@@ -10,8 +10,6 @@ A reset is passed on as a reset, but only after the bytes before it, which often
 has left. Our own reset would discard what the kernel hasn't delivered yet.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl
@@ -91,7 +89,7 @@ class RelayDirection:
                 return
             self.bytes_moved += len(data)
             sent = self._send(data)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return
         except OSError:
             relay.on_reset(self._source)
@@ -113,7 +111,7 @@ class RelayDirection:
     def _send(self, data: bytes | memoryview) -> int:
         try:
             return self._sink.send(data)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return 0
         except OSError:
             self._relay.on_reset(self._sink)

@@ -5,8 +5,6 @@ to the server, and the server's FIN a close_notify. A reset gets none, so that t
 that its data is incomplete.
 """
 
-from __future__ import annotations
-
 import socket
 
 from gslb.balancer.proxy.tcp.relay import Relay, RelayDirection

@@ -6,8 +6,6 @@ event loop after the handshake. The `TlsTransport` goes on encrypting and decryp
 limits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The endpoint `GET /scaling` of the admin API."""
 
-from __future__ import annotations
-
 from gslb.admin.handlers import Operations
 from gslb.control.balancing.autoscaling.component import Autoscaler
 from gslb.control.balancing.autoscaling.responses import ScalingOverview

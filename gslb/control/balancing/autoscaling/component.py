@@ -3,8 +3,6 @@
 The decisions are made in reconciler.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -9,8 +9,6 @@ would stay below the upper ones. A new window starts after each decision, becaus
 were taken with a different number of servers.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Iterator

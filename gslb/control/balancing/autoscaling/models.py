@@ -1,7 +1,5 @@
 """The value types of autoscaling: servers, the reports of peers, and the saved state."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Annotated

@@ -1,7 +1,5 @@
 """Builds the input of autoscaling: each pool's servers, and its recent load."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 

@@ -10,8 +10,6 @@ Missing information (a locked registry, an incomplete DNS answer or list of the 
 as a lack of servers.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping

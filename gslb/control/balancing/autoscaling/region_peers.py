@@ -1,7 +1,5 @@
 """Decides whether a node hears enough of its region to scale: in a partition, at most one side may."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from gslb.common.text import some_names

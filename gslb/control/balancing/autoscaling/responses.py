@@ -1,7 +1,5 @@
 """The body of a call to a scaling driver, and the response of `GET /scaling`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated

@@ -5,8 +5,6 @@ and charges the requests of the other nodes to the table in which the workers co
 balancer/limits/rate.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -6,8 +6,6 @@ in one window. The entries of a batch are joined into one argument, and its resu
 because each separate item takes redis-py several microseconds.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

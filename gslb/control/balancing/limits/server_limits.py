@@ -4,8 +4,6 @@ This component measures and reports how many slots this node uses. balancer/limi
 rules that turn the reports into shares.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 Permissions are checked in admin/api.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 

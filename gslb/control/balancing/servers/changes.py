@@ -4,8 +4,6 @@ Control stores the result. Settings that are omitted keep their value, and None 
 configured value. An invalid change raises ChangeRefused, which carries the HTTP status.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any

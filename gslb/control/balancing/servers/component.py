@@ -9,8 +9,6 @@ memory stay in use, changes are refused with the reason, and control tries to op
 The changes of other nodes still apply, and are saved later.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -18,7 +16,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from gslb.balancer.own_address import is_own_address
 from gslb.common.json_documents import json_fields
@@ -79,7 +77,6 @@ LOCK_TIMEOUT_S = 3.0
 # `/status` lists at most this many corrupt files.
 CORRUPT_FILES_MAX = 10
 
-T = TypeVar("T")
 # A pending change: given the Unix time, it returns the server's new row, or None to delete the row.
 PendingChange = Callable[[float], Registration | None]
 log = logging.getLogger("gslb.registry")
@@ -186,7 +183,7 @@ class ServerRegistry(Component):
         assert balancer is not None
         return balancer
 
-    async def _run_in_thread(self, work: Callable[..., T], *args: Any) -> T:
+    async def _run_in_thread[T](self, work: Callable[..., T], *args: Any) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._executor, lambda: work(*args))
 
     async def _open(self) -> None:

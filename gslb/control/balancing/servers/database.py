@@ -4,8 +4,6 @@ It is the node's copy of the region's list: see replication.py. `set_aside` rena
 so that the node can start with a new one.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping
 from dataclasses import fields

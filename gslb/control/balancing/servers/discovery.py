@@ -4,8 +4,6 @@ If a lookup fails or a name has no records, the pool keeps its servers, and the 
 reports a problem. The servers are saved on disk, so a node can start while their source is down.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -10,8 +10,6 @@ would remove working servers and move their sessions. Then the lookup fails inst
 `TCP_OUTAGE_MAX_S`. After that, a part of the current servers is better than a list that gets old.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -5,8 +5,6 @@ are taken from the SRV records, and their priorities are renumbered from 0 in th
 plans/pools.py adds the servers to their pool.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from gslb.common.resolver.client import NoReply

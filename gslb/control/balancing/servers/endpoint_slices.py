@@ -1,7 +1,5 @@
 """Converts the EndpointSlices of a Kubernetes Service to the servers of a pool."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

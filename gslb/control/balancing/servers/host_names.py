@@ -3,8 +3,6 @@
 It has one state for all of them, so its checks can't take a bad one out.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

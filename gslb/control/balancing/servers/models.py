@@ -1,7 +1,5 @@
 """The request bodies of the admin API for servers. They also validate the registry's rows."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from annotated_types import Ge, Le

@@ -4,8 +4,6 @@ plans/pools.py merges both into the Plan. A row of the registry whose pool or se
 configured is kept, and listed as an orphan.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 

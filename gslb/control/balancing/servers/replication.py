@@ -8,8 +8,6 @@ The row of a server on loopback or a Unix socket is *local*. The same id means a
 each node, so the row is never published, and no other node can change it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, fields
 from operator import attrgetter

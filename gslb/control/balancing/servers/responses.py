@@ -1,7 +1,5 @@
 """The responses of the admin API about a region's servers, and their sections of `/status`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Annotated, Literal, Self

@@ -5,8 +5,6 @@ Route 53 answers with at most eight records of a multivalue or weighted name, an
 returning while others leave. In a rolling deployment, a server returns once, or never.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 RETURNS_MAX = 3  # of one server: a deployment, its rollback and the fix

@@ -6,8 +6,6 @@ which has the sessions of other nodes and regions; the entry that was renewed la
 control exits, it saves the sessions for its successor, so they survive a restart.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -7,8 +7,6 @@ by their expiry, which is used to limit their number.
 Control writes and reads the records (store.py). Sessions that use our own cookie need no record.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from functools import cache
@@ -168,6 +166,6 @@ def decode(data: bytes, pool: str, key: str, signer: Signer, now: int) -> Sessio
     try:
         value = json.loads(data)
         record = from_json(SessionRecord, [pool, key, *(value[field] for field in _VALUE_FIELDS)])
-    except (KeyError, TypeError, ValueError, RecursionError):
+    except KeyError, TypeError, ValueError, RecursionError:
         return None
     return record if record.expires > now else None

@@ -4,8 +4,6 @@ Each Redis has its own task and queue, so one that hangs doesn't delay the other
 its data, for example in a restart, gets all sessions of this node again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -6,8 +6,6 @@ multi-va.md). Each may ask any name server, and takes an answer without the text
 (RFC 8555 §8.2).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -4,8 +4,6 @@ All methods block, so the issuer calls them in a thread. None of them waits for 
 progress. Only edges with automatic certificates import this module.
 """
 
-from __future__ import annotations
-
 import base64
 import time
 from collections.abc import Iterator
@@ -238,7 +236,7 @@ class AcmeClient:
         if replaces:
             try:
                 return self._post(url, order.update(replaces=replaces))
-            except (messages.Error, errors.ConflictError):
+            except messages.Error, errors.ConflictError:
                 # It may belong to the account of another edge, or be replaced by a lost order.
                 if self._network.status >= HTTPStatus.TOO_MANY_REQUESTS:
                     raise

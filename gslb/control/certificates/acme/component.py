@@ -6,8 +6,6 @@ node, until the node lists the new version. Edges send to all nodes, and region 
 which matters if these have lost their disks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -3,8 +3,6 @@
 Importing this module loads `cryptography` (17 MB), so nodes import it only when they need it.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os
@@ -165,7 +163,7 @@ class KeyExchange:
                 nonce, data[_NONCE_BYTES:], _associated_data(public)
             )
             return key.decode()
-        except (ValueError, InvalidTag):
+        except ValueError, InvalidTag:
             return ""
 
     def _cipher(self, peer_key: str) -> AESGCM:

@@ -1,7 +1,5 @@
 """Chooses what a node presents for a name until its first automatic certificate is in use."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 

@@ -10,8 +10,6 @@ A certificate whose key has leaked is revoked only when the nodes have switched 
 Otherwise clients that check revocations would be refused, for as long as the order fails.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math
@@ -20,7 +18,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from gslb.admin.handlers import Operations
 from gslb.common.events import emit
@@ -72,7 +70,6 @@ CALL_MAX_S = 90.0  # for a few requests to the CA
 HEAD_START_S = 10.0  # how long an order may keep the next one waiting
 RESULTS = ("issued", "failed")
 
-T = TypeVar("T")
 
 log = logging.getLogger("gslb.certificates")
 
@@ -543,7 +540,7 @@ class CertificateIssuer(Component):
             self._outage = self._refusal = _Setback()
         return ca
 
-    async def _call(self, work: Callable[[], T]) -> T:
+    async def _call[T](self, work: Callable[[], T]) -> T:
         """Run blocking requests to the CA in a thread."""
         # The CA limits accounts and orders, so a crash must not lose the key or the last attempt.
         await self._context.directory.wait_until_saved("acme")

@@ -1,7 +1,5 @@
 """Automatic certificates in reports, in state files and in the admin API."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

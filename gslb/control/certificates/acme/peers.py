@@ -1,7 +1,5 @@
 """Decides from the reports of other nodes who orders a certificate, and who gets which key."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Polls the orders of an edge until the CA has issued their certificates (RFC 8555 §7.4)."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -3,8 +3,6 @@
 The thresholds are shares of a certificate's lifetime, which may be as short as six days.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from gslb.common.text import some_names

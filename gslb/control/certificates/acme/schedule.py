@@ -3,8 +3,6 @@
 `now` is Unix time in this module.
 """
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 from gslb.control.certificates.acme.models import HeldCertificate, OrderAttempt, RenewalWindow

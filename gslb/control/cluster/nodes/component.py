@@ -1,7 +1,5 @@
 """Compares this node with the others. differences.py decides what differs."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator, Mapping

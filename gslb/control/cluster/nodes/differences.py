@@ -6,8 +6,6 @@ rollout of a configuration, a database or a version, so a difference is reported
 longer than such a step.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Measures the resources of this host. health/resources.py decides which of them run out."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """The state of a node and its processes in `/status`, and what it reports about itself."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Literal

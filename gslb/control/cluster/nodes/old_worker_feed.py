@@ -1,7 +1,5 @@
 """Control's side of runtime/old_worker_channel.py."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

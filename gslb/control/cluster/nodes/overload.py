@@ -1,7 +1,5 @@
 """Detects that a node gets too little CPU time, from how late the timers of control are."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Iterator

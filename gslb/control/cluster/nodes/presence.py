@@ -3,8 +3,6 @@
 A node that is stopping announces this in its heartbeats while it finishes its requests.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple

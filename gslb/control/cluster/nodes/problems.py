@@ -1,7 +1,5 @@
 """Problems with nodes: missing, lost, different from the others, or outdated."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import UTC, datetime

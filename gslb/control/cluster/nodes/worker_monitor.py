@@ -3,8 +3,6 @@
 The supervisor acts on the same evidence (gslb.runtime.shared_memory.behind).
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Problems with the processes of one node: behind, replaced, failing or overloaded."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 

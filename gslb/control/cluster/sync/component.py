@@ -1,7 +1,5 @@
 """Publishes the values of all components, applies the keys, and shows the state of the store."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time

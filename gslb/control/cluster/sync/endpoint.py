@@ -4,8 +4,6 @@ Rounds carry the heartbeats and the small values. Notifications and large values
 connections, so that no vote waits behind them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

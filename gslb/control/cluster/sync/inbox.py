@@ -4,8 +4,6 @@ No request keeps another server from being asked for long, so a server that hang
 hides nothing. `server` is the position of a Redis in the configuration, and `now` is monotonic.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field

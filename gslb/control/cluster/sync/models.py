@@ -1,7 +1,5 @@
 """The state of the shared store in `/status`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated

@@ -1,9 +1,7 @@
 """Turns what the components report into this node's heartbeats and values."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from gslb.common.report_fields import DECLARED_FIELDS, ReportField
 from gslb.common.tasks import Contained
@@ -14,7 +12,7 @@ from gslb.store.replay import ReplayGuard
 from gslb.store.signatures import Signer
 
 # The values that travel in the heartbeat, because failover depends on them.
-INLINE: Mapping[str, ReportField[object]] = {
+INLINE: Mapping[str, ReportField[Any]] = {
     key.name: key for key in (VIEW, REGION, REGION_STATE, HEALTHY, HAS_SERVERS, STOPPED_BY)
 }
 # A distant server returns a heartbeat only if it is this far ahead of the reader (inbox.py). An

@@ -1,7 +1,5 @@
 """Detects problems with the shared store, or with the keys of those who write to it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from gslb.control.cluster.counters import CounterChanges

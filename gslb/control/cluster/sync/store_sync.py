@@ -1,7 +1,5 @@
 """Makes this node's heartbeats, and coordinates its Redis servers. See docs/concepts/state.md."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

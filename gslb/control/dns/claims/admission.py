@@ -1,7 +1,5 @@
 """Decides which claims the configuration allows, and merges those of all regions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Such a name gets the wildcard's answer, and so regions that don't serve it. The 
 can't see this, because a Plan has no claims.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from gslb.control.dns.claims.admission import Admission, Admitted

@@ -1,7 +1,5 @@
 """Derives the claims of a cluster from its Ingresses, routes, Services and EndpointSlices."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from gslb.control.dns.claims.models import Backend, Claim

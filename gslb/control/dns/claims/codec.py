@@ -1,7 +1,5 @@
 """Encodes the claims of one cluster as compressed JSON, within fixed limits."""
 
-from __future__ import annotations
-
 import json
 import re
 import zlib
@@ -83,7 +81,7 @@ def decode_claims(data: bytes) -> ClusterClaims | None:
         if text.count(b",") + text.count(b"[") + text.count(b"{") > _VALUES_MAX:
             return None
         return _CLUSTER_CLAIMS.parse(json.loads(text))
-    except (zlib.error, ValueError, RecursionError):
+    except zlib.error, ValueError, RecursionError:
         return None
 
 

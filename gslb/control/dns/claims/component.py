@@ -1,7 +1,5 @@
 """Chooses among the claims of the watchers, keeps them on disk, and offers them to the Status."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

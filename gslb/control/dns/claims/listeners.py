@@ -3,8 +3,6 @@
 Source: the Gateway API's reference for `HTTPRouteSpec.hostnames` and `ParentReference`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple

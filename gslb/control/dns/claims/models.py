@@ -1,7 +1,5 @@
 """What a watcher tells the nodes about its cluster, and what they tell operators about it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, NamedTuple

@@ -1,7 +1,5 @@
 """Watchers that don't work, claims that don't count, and claimed names that are in trouble."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from gslb.common.text import counted, quoted, some_names

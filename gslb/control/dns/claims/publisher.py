@@ -1,7 +1,5 @@
 """The watcher's side of the shared store."""
 
-from __future__ import annotations
-
 import logging
 import time
 from base64 import b64encode

@@ -4,8 +4,6 @@ The claims that have changed last count. So a replica whose connection to the AP
 wins, even before it has noticed that.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

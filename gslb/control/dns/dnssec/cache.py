@@ -4,8 +4,6 @@ A zone has one file for its static signatures, and one for its dynamic content w
 Each consists of a line of JSON, the table and the chain.
 """
 
-from __future__ import annotations
-
 import logging
 from dataclasses import dataclass, replace
 from functools import cache

@@ -5,8 +5,6 @@ policy `limit`. They follow from the configuration and from health, never from q
 client could keep the signer busy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import combinations, islice, product

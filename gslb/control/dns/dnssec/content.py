@@ -1,7 +1,5 @@
 """Collects what the signer needs to know about the signed zones of a Plan."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 

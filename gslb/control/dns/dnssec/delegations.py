@@ -6,8 +6,6 @@ until they are corrected. So are those that come with a change of the zone's `na
 parent can only follow later.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 

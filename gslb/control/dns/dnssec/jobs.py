@@ -4,12 +4,10 @@ Control creates a job, and the signer runs it. Each job keeps the previous signa
 good, so only what has changed or is due is signed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from itertools import chain
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from gslb.control.dns.dnssec.combinations import ClientClasses, LimitedAnswers, partly_healthy_sets
 from gslb.control.dns.dnssec.rrsets import DynamicRRsets, StaticRRsets, ZoneSource
@@ -39,13 +37,12 @@ NEVER_S = 2**32  # the expiry of a table without signatures
 
 # What a signer process remembers between jobs, by the version of the zone.
 OpenZones = dict[str, "DynamicSigner"]
-T_co = TypeVar("T_co", covariant=True)
 
 
-class SigningJob(Protocol[T_co]):
+class SigningJob[T](Protocol):
     """Work for the signer. The job and its result are pickled."""
 
-    def run(self, open_zones: OpenZones) -> T_co:
+    def run(self, open_zones: OpenZones) -> T:
         """Do the work. Raises SigningError if a key can't be used."""
 
 

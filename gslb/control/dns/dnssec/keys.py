@@ -1,7 +1,5 @@
 """Follows the key rings on disk, and watches the name servers of the zones and of their parents."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """What an edge observes, saves and reports about the keys of its zones."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated

@@ -1,7 +1,5 @@
 """Signs record sets. This is the only module of a node that reads private DNSSEC keys."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat
@@ -84,7 +82,7 @@ def _load_private_key(key: SigningKey) -> ec.EllipticCurvePrivateKey:
 
     try:
         private_key = serialization.load_pem_private_key(pem, password=None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise SigningError(f"{key.path} is not an unencrypted private key: {remedy}") from None
     if isinstance(private_key, ec.EllipticCurvePrivateKey):
         point = private_key.public_key().public_bytes(

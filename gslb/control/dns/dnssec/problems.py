@@ -1,7 +1,5 @@
 """Zones that can't be signed."""
 
-from __future__ import annotations
-
 from gslb.control.dns.dnssec.validity import DAY_S
 from gslb.model.problems import Problem, Subject
 

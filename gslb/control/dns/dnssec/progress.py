@@ -4,12 +4,9 @@ All times are on the monotonic clock, and none is saved. So a wrong clock has no
 restart can only make a wait longer.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from gslb.control.dns.dnssec.models import KeyCondition, ParentView, SavedZone, ServerView
 from gslb.model.public_keys import DNSKEY_TTL_S
@@ -24,17 +21,15 @@ MOVE_WAIT_S = 3 * 86_400
 # Others can change the parent zone at any time, so its last answer doesn't count forever.
 PARENT_VIEW_MAX_AGE_S = 1800.0
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True, slots=True)
-class _Sighting(Generic[T]):
+class _Sighting[T]:
     view: T
     first_at: float
     last_at: float
 
 
-class Sightings(Generic[T]):
+class Sightings[T]:
     """The last answer of each server of a group, and since when it has given that answer.
 
     Args:

@@ -1,12 +1,9 @@
 """Asks each name server of a zone for its keys, and each one of the parent zone for the DS."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import TypeVar
 
 from gslb.balancer.own_address import is_loopback
 from gslb.common.resolver.client import NoReply, lookup
@@ -20,7 +17,6 @@ HOSTS_MAX = 32  # name servers of a parent zone
 ADDRESSES_MAX = 8  # of one name server, for each of IPv4 and IPv6
 
 Address = tuple[str, int]
-T = TypeVar("T")
 
 
 class KeyQueries:
@@ -94,7 +90,7 @@ class KeyQueries:
         results = await asyncio.gather(*map(query, addresses))
         return answers | dict(zip(addresses, results, strict=True))
 
-    async def _query_hosts(
+    async def _query_hosts[T](
         self, hosts: Mapping[str, Sequence[str]], query: Callable[[str], Awaitable[T | None]]
     ) -> dict[str, T | None]:
         """Query all addresses to which there is a route. A host without any counts as silent."""

@@ -1,7 +1,5 @@
 """Decides which key ring an edge uses, and what it publishes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from gslb.common.json_documents import from_json

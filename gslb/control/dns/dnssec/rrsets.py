@@ -4,8 +4,6 @@
 `DynamicContent`. combinations.py has the remaining sets of addresses.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace

@@ -4,15 +4,13 @@ It is this module, run as a program. It reads pickled jobs from standard input, 
 result, after its length, to standard output. It has no sockets, and never sees a query.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle
 import resource
 import signal
 import sys
-from typing import TypeVar, cast
+from typing import cast
 
 from gslb.common.linux import end_with_parent
 from gslb.common.subprocesses import kill_process, start_helper
@@ -20,8 +18,6 @@ from gslb.control.dns.dnssec.jobs import OpenZones, SigningJob
 from gslb.errors import SigningError
 
 _LENGTH_BYTES = 8
-
-T = TypeVar("T")
 
 
 class SignerProcess:
@@ -38,7 +34,7 @@ class SignerProcess:
         self._process: asyncio.subprocess.Process | None = None
         self._lock = asyncio.Lock()
 
-    async def run(self, job: SigningJob[T]) -> T:
+    async def run[T](self, job: SigningJob[T]) -> T:
         """Return the result of a job. Raises SigningError, also if the signer crashes or hangs."""
         async with self._lock:
             is_in_step = False
@@ -48,7 +44,7 @@ class SignerProcess:
                 is_in_step = True
             except TimeoutError:
                 raise SigningError(f"the signer took longer than {self._timeout_s:.0f} s") from None
-            except (EOFError, ConnectionError):
+            except EOFError, ConnectionError:
                 raise SigningError("the signer has crashed; check the log and the memory") from None
             except OSError as error:
                 raise SigningError(f"the signer can't be started: {error.strerror}") from None

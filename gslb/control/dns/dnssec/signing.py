@@ -10,8 +10,6 @@ There are three kinds of work. Each has its own signer process, so that none wai
 If a signer fails, the workers keep what they have, until it expires.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -4,8 +4,6 @@ An edge can't always know that its clock is wrong, so the margins alone keep its
 with a clock that is ahead by any amount, or behind by a month.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from gslb.edge.dns.dnssec.signatures import Rrsig

@@ -4,8 +4,6 @@ Each label of such a name needs two copies of the wildcard (`CompiledZone.hidden
 Without a limit, one update key could make the signer take minutes for every later change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cache, cached_property, lru_cache
 

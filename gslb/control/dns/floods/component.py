@@ -1,7 +1,5 @@
 """Collects the DNS workers' reports about sources, and sends them the known resolvers."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time

@@ -1,7 +1,5 @@
 """Detects floods and reflection attacks in the reports of an edge's DNS workers."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Iterator
 

@@ -5,8 +5,6 @@ how long they have been asking, not by how much. Those that have proved their ad
 the room, which spoofed queries can't take. And a network that floods the others is suspended.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping

@@ -8,8 +8,6 @@ through an update, the expiry of a record, a new configuration, or anything else
 receive. See edge/dns/transfers/serials.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """The fields of an edge's report that concern zones, and the state file of dynamic updates."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated

@@ -4,8 +4,6 @@ A notification is sent once all workers of this edge serve the version, and is r
 answered. A secondary that never gets one notices the change after the `refresh` time of the zone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

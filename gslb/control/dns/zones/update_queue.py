@@ -5,8 +5,6 @@ with a pause after each. Keys are served round-robin: one that sends too much on
 updates. Merging the reports of other edges counts towards the same share.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

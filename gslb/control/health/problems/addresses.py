@@ -1,7 +1,5 @@
 """Single addresses that are down, or that some observers can't reach."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from gslb.common.text import quoted, some_names

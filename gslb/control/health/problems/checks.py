@@ -1,7 +1,5 @@
 """Problems with servers that fail their health checks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from gslb.common.text import some_names

@@ -4,8 +4,6 @@ An application that reports in its responses is silent while it is idle. So a st
 nothing for a day has no problem, and a pool that has just served 50 requests without a report has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from gslb.balancer.algorithms.resource import EXPIRY_S

@@ -1,7 +1,5 @@
 """Decides when the failure of a download mirror pages. In a long list, some mirror is always down."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Detects name servers that don't answer, from the views of several nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 

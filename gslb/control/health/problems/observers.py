@@ -1,7 +1,5 @@
 """Observers that can't reach a region although others can."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from gslb.common.text import quoted, some_names

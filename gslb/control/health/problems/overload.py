@@ -9,8 +9,6 @@ A node counts only its own requests, but the limit applies to all nodes of the r
 half of the requests doubles the throughput that it sees.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from operator import sub
@@ -175,7 +173,7 @@ def _exceeds(requests: int, answers: float) -> bool:
 
 
 def _increase(old: Sequence[int], new: Sequence[int]) -> int:
-    return sum(map(sub, new, old))
+    return sum(map(sub, new, old, strict=False))
 
 
 def _successes(old: PoolCounters, new: PoolCounters) -> int:

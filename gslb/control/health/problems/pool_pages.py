@@ -13,8 +13,6 @@ After a restart, pools.py must tell the fault from what is usual for the pool. S
 pools with problems are saved, too.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping

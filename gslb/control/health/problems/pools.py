@@ -1,7 +1,5 @@
 """Pools in which too many requests fail or are slow."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -350,7 +348,7 @@ def current_failures(
         if not is_failing(total.failed, total.requests):
             continue
         sums = [delivered(last_s)[key].failed for last_s in times_s]
-        usual_step = median_high(filter(None, map(sub, sums, [0, *sums])))
+        usual_step = median_high(filter(None, map(sub, sums, [0, *sums], strict=False)))
         for steps, last_s in enumerate(times_s, start=1):
             recent = delivered(last_s)[key]
             if is_failing(recent.failed, recent.requests):

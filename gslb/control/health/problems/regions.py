@@ -1,7 +1,5 @@
 """Problems with regions: lost, failing together, unreachable, or short of capacity."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 

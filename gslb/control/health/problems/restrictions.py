@@ -1,7 +1,5 @@
 """Clients that get no working region, because their service must not fail open."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from gslb.common.text import some_names

@@ -1,7 +1,5 @@
 """Describes the outliers that servers.py finds as faults and problems."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ path, or was slow. If more than half of the servers are alike, nothing is report
 `error_rate` and `latency` cover the problems of a whole pool.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
@@ -68,13 +66,18 @@ class PoolWindow:
         self._ignored = ignored
         self._answers = self._increase("answers")
         self._lost = self._increase("lost")
-        self._requests = list(map(add, self._answers, self._lost))
+        self._requests = list(map(add, self._answers, self._lost, strict=False))
         self.total = sum(self._requests)
 
     def _increase(self, column: str) -> list[int]:
         """Return how much a counter of each server rose during the window; 0 for ignored ones."""
         increases = list(
-            map(sub, getattr(self._samples[-1], column), getattr(self._samples[0], column))
+            map(
+                sub,
+                getattr(self._samples[-1], column),
+                getattr(self._samples[0], column),
+                strict=False,
+            )
         )
         if self._ignored:
             return [
@@ -91,7 +94,10 @@ class PoolWindow:
 
     def _requests_in_thirds(self, index: int) -> Iterable[int]:
         return map(
-            add, self._increase_by_third("answers", index), self._increase_by_third("lost", index)
+            add,
+            self._increase_by_third("answers", index),
+            self._increase_by_third("lost", index),
+            strict=False,
         )
 
     def failing(self, column: Literal["errors", "lost", "client_errors"]) -> list[Outlier]:

@@ -1,7 +1,5 @@
 """Services whose own check fails in a region, or that no region is ready for."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 
 from gslb.common.text import some_names

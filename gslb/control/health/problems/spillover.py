@@ -1,7 +1,5 @@
 """Pools that send clients to other regions, because they fare better there."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator
 
 from gslb.common.text import some_names

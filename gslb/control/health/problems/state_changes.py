@@ -4,8 +4,6 @@ Changes that an operator or a region requests don't count: during an override or
 a target keeps its last state here.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cache

@@ -4,8 +4,6 @@ The step is the leased override of the drilled region: `forward:10` and so on, a
 Nodes don't judge the counts. The command does, because only it has those of all nodes.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Mapping

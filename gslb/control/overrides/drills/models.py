@@ -1,7 +1,5 @@
 """The response and the report field with the counts of a live drill."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The endpoints of `gslb pause`. Only edges answer, because only they may speak for all regions."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 

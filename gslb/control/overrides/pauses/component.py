@@ -1,7 +1,5 @@
 """Applies the overrides of `gslb pause` at one node, and reports its progress to the edges."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """The requests, responses and report field of pauses."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated, Literal

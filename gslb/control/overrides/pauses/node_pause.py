@@ -9,8 +9,6 @@ lower row when the time is up, and to `cancelled` if the override is removed ear
 ended never begins again, whatever arrives later.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace

@@ -5,8 +5,6 @@ these are unknown, a sample that is spread evenly over the IPv4 address space is
 is the same on every node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace

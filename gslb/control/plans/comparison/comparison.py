@@ -1,12 +1,9 @@
 """Compares two Plans: which clients move to another region, and which names lose answers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeVar
 
 from gslb.control.plans.comparison.answers import (
     Names,
@@ -39,8 +36,6 @@ NO_ALIAS = (
 )
 _ROUNDING_TOLERANCE = 1e-6
 _WILDCARD_LABEL = b"\1*"  # the label `*` in wire format
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -376,7 +371,7 @@ def _summarize_moves(
     return tuple(sorted(moves, key=lambda move: -move.share))
 
 
-def moved_parts(before: Sequence[T], after: Sequence[T]) -> dict[tuple[T, T], float]:
+def moved_parts[T](before: Sequence[T], after: Sequence[T]) -> dict[tuple[T, T], float]:
     """Return the shares of one client's requests that move, by old and new region.
 
     The client gets each of its regions in turn.

@@ -3,8 +3,6 @@
 A subnet is stored as a client unit (see steering/hashing.py), so no client's address is kept.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from gslb.common.json_documents import JsonObject, from_json

@@ -1,7 +1,5 @@
 """Prepares Statuses for a comparison that shows which clients a change moves."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from gslb.model import State, Status

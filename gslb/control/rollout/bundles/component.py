@@ -8,8 +8,6 @@ It doesn't wait for the work of the rollout, so a node that takes minutes to che
 extends its deadline, and hears an abort. transfers.py moves the texts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """The state of bundles at a node, in its report and in the admin API."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Annotated

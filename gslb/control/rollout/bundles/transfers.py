@@ -4,8 +4,6 @@ A node that lacks a bundle asks one of those that have it. Only that one publish
 only while they are wanted, so that Redis never holds a copy for each node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

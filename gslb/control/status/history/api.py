@@ -1,7 +1,5 @@
 """The endpoints `GET /events`, `GET /history` and `GET /timeline` of the admin API."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 The moves are calculated in client_moves.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

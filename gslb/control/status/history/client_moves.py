@@ -7,8 +7,6 @@ now get us-east and 20 ap-south, that is one move: "clients of eu-west moved: 80
 clients really have moved, so the text says that it is an estimate, and from how many subnets.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple

@@ -7,8 +7,6 @@ later, and still has it after the host of eu/a is lost.
 The database has its own thread, so nothing else waits for the disk.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -19,7 +17,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from gslb.common.events import Event
 from gslb.common.logs import is_repeat
@@ -50,7 +48,6 @@ RETRY_S = 10.0  # the same, after the database has failed
 MOMENTS_PER_SAVE = 12
 CLOSE_TIMEOUT_S = 1.0
 
-T = TypeVar("T")
 log = logging.getLogger("gslb.history")
 
 
@@ -175,7 +172,7 @@ class History(Component):
             log.info("the history can be written again: %s", self._database.path)
             self.storage_error = None
 
-    async def _in_thread(self, work: Callable[..., T], *args: Any) -> T:
+    async def _in_thread[T](self, work: Callable[..., T], *args: Any) -> T:
         """Call a method of the database. A failure is logged once, and a damaged file deleted."""
         loop = asyncio.get_running_loop()
         try:

@@ -3,11 +3,8 @@
 Both tables keep a fixed number of rows, so a wrong clock can't make any of them expire.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
 
 from gslb.common.json_documents import dumps, from_json
 from gslb.common.sqlite_file import SqliteFile
@@ -33,8 +30,6 @@ _READ_TRAFFIC = """
 SELECT data, max(error_rate) FROM traffic WHERE at_s BETWEEN ? AND ?
 GROUP BY CAST(at_s / ? AS INTEGER)
 """
-
-T = TypeVar("T")
 
 
 class HistoryDatabase(SqliteFile):
@@ -89,7 +84,7 @@ CREATE TABLE traffic (at_s REAL UNIQUE, error_rate REAL, data TEXT);
             rows = connection.execute(_READ_TRAFFIC, (from_s, to_s, step_s))
             return [self._parse(Moment, data) for data, _ in rows]
 
-    def _parse(self, row_type: type[T], data: str) -> T:
+    def _parse[T](self, row_type: type[T], data: str) -> T:
         try:
             return from_json(row_type, json.loads(data))
         except (ValueError, TypeError) as error:

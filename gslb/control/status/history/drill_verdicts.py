@@ -1,7 +1,5 @@
 """The verdicts of live drills. Each is an event, so the history shares and stores it."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Collection

@@ -5,8 +5,6 @@ reads the report stores it. Two other edges do the same, so each history has thr
 change. `grouped` turns them into one line, with the time of the first.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass, replace

@@ -9,8 +9,6 @@ No event names its cause, so they are joined by region and time. That is a guess
 step keeps its own time, node and text.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

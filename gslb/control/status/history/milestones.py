@@ -4,8 +4,6 @@
 their texts, because the one uses the local time zone, and the other UTC.
 """
 
-from __future__ import annotations
-
 from bisect import bisect
 from collections.abc import Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """The query parameters and responses of the history's endpoints."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated, Literal

@@ -1,7 +1,5 @@
 """Parses the times that users enter: `03:00`, `2h`, or an ISO 8601 time."""
 
-from __future__ import annotations
-
 import re
 from datetime import datetime, timedelta, tzinfo
 
@@ -59,7 +57,7 @@ def moment(text: str, now_s: float, zone: tzinfo | None = None) -> float:
             parsed = datetime.fromisoformat(text)
             return parsed.timestamp() if parsed.tzinfo else _unix_s(parsed, zone)
         return now_s - parse_duration(text)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         raise GslbError(f"{text!r} is not a time: {_HELP}") from None
 
 

@@ -3,8 +3,6 @@
 problem_periods.py decides when that is, and summary.py joins the events of all nodes again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

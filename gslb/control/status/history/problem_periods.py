@@ -8,8 +8,6 @@ A ticket that becomes a page is a new period, as it has a new start in the statu
 is then recorded as a change of level, because the problem hasn't ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

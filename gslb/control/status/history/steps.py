@@ -5,8 +5,6 @@ report each resulting move. That is one step. Without `grouped`, the API has all
 recorded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import replace
 from enum import Enum, auto

@@ -5,21 +5,17 @@ been down since 03:02. Two record its end at 03:04, and the third, which was cut
 summary has one problem, from 03:02 to 03:04.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Hashable, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from statistics import median_high, median_low
-from typing import TypeVar, cast
+from typing import cast
 
 from gslb.config.schema.alerts import traits_of
 from gslb.control.status.history.models import EventResponse, PastOverride, PastProblem
 from gslb.control.status.history.problem_periods import GAP_MAX_S, PeriodKey
 from gslb.model.alerts import AlertLevel, RuleName
-
-Interval = TypeVar("Interval", PastProblem, PastOverride)
 
 
 @dataclass(slots=True)
@@ -164,7 +160,9 @@ def past_overrides(
     return _overlapping(overrides, from_s, to_s)
 
 
-def _overlapping(intervals: Iterable[Interval], from_s: float, to_s: float) -> list[Interval]:
+def _overlapping[Interval: (PastProblem, PastOverride)](
+    intervals: Iterable[Interval], from_s: float, to_s: float
+) -> list[Interval]:
     return [
         interval
         for interval in intervals
@@ -177,5 +175,5 @@ def detail_unix_s(event: EventResponse, detail: str) -> float | None:
     try:
         parsed = datetime.fromisoformat(event.details.get(detail, ""))
         return parsed.timestamp() if 1 < parsed.year < 9999 else None
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None

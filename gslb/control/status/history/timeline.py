@@ -4,8 +4,6 @@ A node stores a `Moment` every 5 s. If twelve in a row show 100 requests a secon
 which 4 % fail, the summary has one period with about 6,000 requests and 240 failures.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

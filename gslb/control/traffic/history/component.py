@@ -4,15 +4,13 @@ Minutes follow the clock, so the samples of a region's nodes can be added up. Th
 thread. If the disk is full from 16:20 to 16:25, those five minutes are lost, and nothing else changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from gslb.common.tasks import SerialExecutor
 from gslb.control.traffic.history.database import FILE, MetricsDatabase
@@ -33,7 +31,6 @@ from gslb.runtime.context import NodeContext
 CLOSE_TIMEOUT_S = 1.0
 _REMOVED = "unused", None  # the health of a server that has left during the minute
 
-T = TypeVar("T")
 log = logging.getLogger("gslb.history")
 
 
@@ -124,7 +121,7 @@ class ServerHistory(Component):
                 log.info("the history of servers can be written again: %s", self._database.path)
                 self._error = None
 
-    async def _in_thread(self, work: Callable[..., T], *args: Any) -> T:
+    async def _in_thread[T](self, work: Callable[..., T], *args: Any) -> T:
         """Call a method of the database. A failure is logged once, and a damaged file deleted."""
         loop = asyncio.get_running_loop()
         try:

@@ -4,8 +4,6 @@ The rows are ordered by time, and have no index by server. So a minute of 3,000 
 60 pages, instead of changing a page for each server. In return, a query reads its whole time range.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The history of servers, as nodes exchange it and as `GET /cluster/server-metrics` returns it."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ If web-1 gave 100 responses in 10 ms each to one node, and 300 in 50 ms to anoth
 region has 400 responses with a mean of 40 ms.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence

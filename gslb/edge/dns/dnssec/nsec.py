@@ -7,8 +7,6 @@ A chain is one block of bytes that workers map, like a zone's image:
     record   its sort key, two zero bytes, its owner, its rdata
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator

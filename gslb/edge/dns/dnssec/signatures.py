@@ -10,8 +10,6 @@ A table is one block of bytes that workers map:
     entry    the digest of the record set, the last bytes of the public key, the `Rrsig`
 """
 
-from __future__ import annotations
-
 import struct
 from array import array
 from bisect import bisect_left

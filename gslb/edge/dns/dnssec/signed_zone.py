@@ -3,8 +3,6 @@
 Nothing is signed here: a worker has no keys. Sources: RFC 4035 §3.1, RFC 9077 (the TTL of NSEC).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

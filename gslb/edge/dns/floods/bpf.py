@@ -5,8 +5,6 @@ unknown sources, and `2n + 1` for known resolvers. Unlike eBPF, classic BPF need
 it has no tables, so the known networks become a search tree of instructions. See socket(7).
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Sequence
 

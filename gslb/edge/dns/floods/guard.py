@@ -1,7 +1,5 @@
 """A DNS worker's part of the flood protection: applies the rate limit, and observes the sources."""
 
-from __future__ import annotations
-
 import math
 import socket
 from collections import Counter

@@ -3,8 +3,6 @@
 A large resolver sends from many addresses of a network, and a victim's link serves all of them.
 """
 
-from __future__ import annotations
-
 import ipaddress
 
 # The leading bytes of an address.

@@ -5,8 +5,6 @@ query, as in QUIC (RFC 9000 §8), and only the excess is limited. So a resolver 
 at any rate, and an attacker gains nothing by imitating one.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Hashable
 from collections.abc import Set as AbstractSet

@@ -1,7 +1,5 @@
 """What a DNS worker reports to control about the sources of its queries."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 

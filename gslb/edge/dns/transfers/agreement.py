@@ -6,8 +6,6 @@ edge. Addresses are those of the first edge that has any, and if possible of one
 has succeeded.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

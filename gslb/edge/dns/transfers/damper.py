@@ -4,14 +4,11 @@ Every change of a zone costs a transfer to each secondary. So a region's new sta
 it has lasted for a while, and changes of addresses are applied in batches.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
-from typing import Generic, TypeVar
 
 from gslb.model import TTL_MAX_S, OverrideTarget, RegionAddresses, State, Status
 
@@ -24,8 +21,6 @@ ADDRESSES_S = 30.0
 # within ROTATION_S. Its previous addresses still work, so it starts a batch only once in that time.
 ROTATION_S = 300.0
 ROTATION_CHANGES = 3
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +168,7 @@ class _AddressHistory:
         return now - self._changed_at[0] < ROTATION_S
 
 
-class _Throttle(Generic[T]):
+class _Throttle[T]:
     """Applies the changes of a mapping in batches, at most one in ADDRESSES_S."""
 
     def __init__(self) -> None:

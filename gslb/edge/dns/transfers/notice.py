@@ -1,7 +1,5 @@
 """Builds NOTIFY messages (RFC 1996) and reads their responses."""
 
-from __future__ import annotations
-
 import dnslib
 
 from gslb.edge.dns.updates.tsig import sign_request

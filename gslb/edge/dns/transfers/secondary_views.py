@@ -4,8 +4,6 @@ Control does this, and sends the result to the workers together with the serial.
 nothing else that can change, so one serial never stands for two contents.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Mapping
 from collections.abc import Set as AbstractSet

@@ -13,8 +13,6 @@ Secondaries take whatever has the highest serial, so there are more rules for th
 - An edge goes beyond the serial of one that has stopped reporting, if their contents differ.
 """
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Collection, Mapping

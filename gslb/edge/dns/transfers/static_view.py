@@ -6,8 +6,6 @@ a standby. Until a failed region has left these records, most clients try the ne
 themselves.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Mapping
 from dataclasses import replace

@@ -3,8 +3,6 @@
 A worker sends them, and the signer signs them beforehand.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 

@@ -4,8 +4,6 @@ No differences between versions are kept: a request for them (IXFR, RFC 1995) ge
 or only the SOA record if the secondary has the newest version.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Records from the configuration can't be changed: an update that would delete one is refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 

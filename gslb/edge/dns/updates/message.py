@@ -3,8 +3,6 @@
 The size of a message after name decompression is limited.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ time are all kept. A deleted value remains as a tombstone, so that no edge bring
 common/lww_map.py.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 from collections.abc import Hashable, Iterable, Mapping

@@ -5,8 +5,6 @@ There are two values, so that one update doesn't make all edges fetch thousands 
 snapshot, and the changes since then. They may arrive in any order, because the newest record wins.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Mapping
 
 from gslb.edge.dns.updates.records import DynamicRecord

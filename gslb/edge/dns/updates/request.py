@@ -3,8 +3,6 @@
 Workers do this, so that control gets only updates with a valid signature.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A worker verifies the signature before it parses anything else. That takes some 
 few milliseconds for the worst message of 64 KiB.
 """
 
-from __future__ import annotations
-
 import hmac
 import struct
 from typing import NamedTuple

@@ -100,7 +100,7 @@ class Region:
                 reply.interim.append(100)
                 reply.status, reply.fields, reply.body = await one_response(reader)
             reply.ended = True
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass
         return reply
 

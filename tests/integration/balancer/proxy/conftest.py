@@ -1,7 +1,5 @@
 """A running proxy and backends."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import socket

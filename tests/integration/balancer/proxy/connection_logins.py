@@ -1,7 +1,5 @@
 """A server that authenticates connections, as IIS and others do: by NTLM, and by Negotiate with a token for a name."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hmac

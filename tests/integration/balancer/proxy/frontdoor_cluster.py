@@ -35,7 +35,7 @@ def request(method="GET", *fields, body=b"", host=WWW, target="/a?b=c"):
 
 
 def abort(writer):
-    """Keep the writer itself until then: since Python 3.11.5, one that is no longer used closes its connection."""
+    """Keep the writer itself until then: one that is no longer used closes its connection."""
     writer.transport.abort()
 
 

@@ -1,7 +1,5 @@
 """An edge and three regions that speak HTTP/2, for tests of gRPC calls."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

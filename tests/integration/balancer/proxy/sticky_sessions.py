@@ -1,7 +1,5 @@
 """A plan with sticky sessions and a client that sends cookies, for tests of the proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import http.cookies
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The access log of the proxy: a line for each request, whatever becomes of it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

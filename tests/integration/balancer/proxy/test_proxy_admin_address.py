@@ -1,7 +1,5 @@
 """No request reaches the admin API of a node, by whatever name a pool has it as a server."""
 
-from __future__ import annotations
-
 import logging
 import socket
 

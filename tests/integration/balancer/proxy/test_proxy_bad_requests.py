@@ -1,7 +1,5 @@
 """Invalid requests: each has the rule that it breaks and the answer; none reaches the backend."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -1,7 +1,5 @@
 """Invalid responses of servers: an invalid head is a 502, and an incomplete body never looks complete."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

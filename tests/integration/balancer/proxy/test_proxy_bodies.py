@@ -1,7 +1,5 @@
 """Bodies of any length, both ways, in every framing, checked by digest; back-pressure; 100-continue; trailers."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import subprocess

@@ -1,7 +1,5 @@
 """What a client does must never count against a server."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

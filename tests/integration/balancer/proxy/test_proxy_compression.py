@@ -1,7 +1,5 @@
 """Compressed responses over real sockets: every framing, all kinds of clients, and curl."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import random

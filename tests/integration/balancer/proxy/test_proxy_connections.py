@@ -1,7 +1,5 @@
 """Client connections: keep-alive, pipelining, header fields, new Worlds, the self-report, drain."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import json

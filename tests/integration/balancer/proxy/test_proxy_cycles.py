@@ -3,8 +3,6 @@
 Each ending is a kind of server, and what a client does with it. It is played for each way into the proxy.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

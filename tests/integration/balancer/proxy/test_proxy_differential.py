@@ -5,8 +5,6 @@ gslb accepts no request that one of them refuses, and delivers each response tha
 its reason; a reason that is not needed fails as well.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re
@@ -59,7 +57,7 @@ class Recorder:
                 method, target, version = head.partition(b"\r\n")[0].split(b" ")
                 assert version in (b"HTTP/1.1", b"HTTP/1.0")
                 body = await read_body(reader, head)
-            except (ValueError, AssertionError):
+            except ValueError, AssertionError:
                 self.unreadable += 1
                 return
             self.whole.append((method, target, body))

@@ -1,7 +1,5 @@
 """Servers that can't be reached, hang or disconnect; clients that disconnect; timeouts: responses and counters."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

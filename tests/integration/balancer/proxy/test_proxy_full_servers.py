@@ -1,7 +1,5 @@
 """All servers of a pool are at `max_connections`, and it has no queue, or that refuses requests."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

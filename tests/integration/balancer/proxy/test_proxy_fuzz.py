@@ -1,7 +1,5 @@
 """Random and mutated bytes on the port, hundreds of cases: no exception escapes, the next valid request is served."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.client

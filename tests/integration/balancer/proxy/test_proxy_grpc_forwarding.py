@@ -1,7 +1,5 @@
 """gRPC calls from the front door to a region, and between regions: they share HTTP/2 connections where they can."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from functools import partial

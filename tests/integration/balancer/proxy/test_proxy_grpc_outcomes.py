@@ -1,7 +1,5 @@
 """How passive health checks and breakers count gRPC calls that fail. Both ends are grpcio."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Algorithms that hash a key, over real sockets, compared with nginx, which uses the same arithmetic."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

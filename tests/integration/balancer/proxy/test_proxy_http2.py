@@ -1,7 +1,5 @@
 """HTTP/2 from clients: each request goes the way of any other. The client is the library h2."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """HTTP/2 to servers, and what gRPC needs of it. Clients and servers are made with the library h2."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A request whose body is late is its client's failure, never its server's."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """When a client leaves, its request ends in any phase and its server is notified (HTTP and TLS)."""
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import math

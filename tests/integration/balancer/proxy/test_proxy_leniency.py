@@ -1,7 +1,5 @@
 """What real clients send and RFC 9112 doesn't forbid to accept: empty lines, odd queries, an empty port."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 

@@ -1,7 +1,5 @@
 """Limits over real sockets: which requests are refused, the responses, and that limits are always released."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import socket

@@ -1,7 +1,5 @@
 """Algorithms that learn from responses: `peak_ewma` from their duration, `resource` from load reports."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import Counter

@@ -1,7 +1,5 @@
 """NTLM and Kerberos authenticate a connection: no other client may get it, and the client stays on it."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Responses that break a rule but have one meaning: the client gets them, and what it gets is always clean."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import logging

@@ -1,7 +1,5 @@
 """Bursts and overload: everybody is served in turn, probes first, and our own delays are not blamed on servers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

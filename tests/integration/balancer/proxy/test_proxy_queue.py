@@ -1,7 +1,5 @@
 """The queue of requests while all servers are full: order, limits, and that everything is released."""
 
-from __future__ import annotations
-
 import asyncio
 from array import array
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Which queued request gets a free server, in two workers: greedy and impatient clients, sessions."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Repeated heads on one connection take the hot path, with the same result as on a new connection."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 

@@ -1,7 +1,5 @@
 """Slots and memory: while there is room one client may use it, and when there is none, stalled work goes first."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Retries after other failures than a failed connect: which requests, how often, until when."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

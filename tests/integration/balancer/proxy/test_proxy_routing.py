@@ -1,7 +1,5 @@
 """Rules of routes over real sockets: conditions, splits, fixed responses, rewrites, mirrors."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Sticky sessions over real sockets: the choice of the server, and what server and client see."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.cookies

@@ -1,7 +1,5 @@
 """Large bodies wait in temporary files, so that servers work at their own pace."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

@@ -103,7 +103,7 @@ class TlsListener:
                 with context.wrap_socket(raw, server_hostname=WWW, session=session) as sock:
                     sock.sendall(message)
                     return int(sock.recv(4096)[9:12] or 0), sock.session
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 return 0, None
 
     async def status(self, issued=None, *fields, target="/"):

@@ -1,7 +1,5 @@
 """A worker takes a failing server out at once, but only until control has had the time to decide."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

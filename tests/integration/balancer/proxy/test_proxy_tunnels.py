@@ -1,7 +1,5 @@
 """WebSockets and other upgrades, with aiohttp's client and server and with raw sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -1,7 +1,5 @@
 """Whatever one connection sends at full speed, the others have their turn every few milliseconds."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """Slow or unfinished bodies keep no server busy: they are buffered first, or streamed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

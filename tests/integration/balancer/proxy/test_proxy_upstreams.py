@@ -1,7 +1,5 @@
 """Connections to servers: the limit of idle ones, their timeout and lifetime."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

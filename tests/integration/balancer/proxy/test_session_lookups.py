@@ -1,7 +1,5 @@
 """Sessions by a key that one node has recorded in a real Redis are found by another node, or nobody waits for long."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import socket

@@ -1,7 +1,5 @@
 """Logs on a full disk, on a pipe that nobody reads, and after logrotate: the event loop never waits."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import os

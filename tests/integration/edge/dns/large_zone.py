@@ -1,7 +1,5 @@
 """A large zone with inconsistent formatting, for tests of the code that reads zones."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

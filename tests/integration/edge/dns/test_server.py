@@ -1,7 +1,5 @@
 """DNS over real sockets, queried by dnspython and dig: UDP, pipelined TCP, limits, bad clients."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect
@@ -127,7 +125,7 @@ async def is_served(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) 
     try:
         writer.write(framed("www.example.com"))
         return await read_id(reader) == 1
-    except (ConnectionError, asyncio.IncompleteReadError, RuntimeError):
+    except ConnectionError, asyncio.IncompleteReadError, RuntimeError:
         # uvloop: the transport is closed
         return False
 

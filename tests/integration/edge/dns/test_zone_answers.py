@@ -1,7 +1,5 @@
 """Whatever the zone, our answers are those of Knot with the same file."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import socket

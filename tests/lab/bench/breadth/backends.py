@@ -1,7 +1,5 @@
 """The servers behind the proxies: nginx for files and fixed responses, Node.js for an application, and grpcio."""
 
-from __future__ import annotations
-
 import json
 import random
 import sys

@@ -1,7 +1,5 @@
 """Our own clients, for requests that vary. They encode in advance and parse little, to keep up with nginx."""
 
-from __future__ import annotations
-
 import random
 import re
 import socket

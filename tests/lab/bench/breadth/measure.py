@@ -1,7 +1,5 @@
 """Measures each kind of work on gslb and on the peers that can do it, one setup after the other."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterator, Mapping, Sequence

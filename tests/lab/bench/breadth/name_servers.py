@@ -1,7 +1,5 @@
 """Starts gslb's edge and Knot with the same zone. Knot doesn't steer: its services are fixed records."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.lab.bench.cluster import is_signed, start_edge

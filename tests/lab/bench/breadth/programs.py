@@ -1,7 +1,5 @@
 """Other people's clients: h2load, curl, Node's fetch, grpcio and dnsperf."""
 
-from __future__ import annotations
-
 import random
 import re
 import subprocess

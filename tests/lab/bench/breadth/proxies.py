@@ -1,7 +1,5 @@
 """Starts gslb, nginx, HAProxy and Caddy with one of the setups, each with one worker."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Each feature, as gslb and its peers configure it. A peer that lacks the feature is None, and isn't measured."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """The setups for what a web site needs of its routes: logins, CORS, redirects, headers and error pages."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Sequence
 from hashlib import sha1

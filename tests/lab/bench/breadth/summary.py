@@ -1,7 +1,5 @@
 """Sums up all kinds of work: the geometric mean of the ratios, and the worst rows."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from statistics import geometric_mean, median
 

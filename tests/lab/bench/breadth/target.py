@@ -1,7 +1,5 @@
 """A running server, as a load sees it: where it listens, and what its work has cost."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import socket

@@ -1,7 +1,5 @@
 """The kinds of work: each has a title, and a load for one of the setups of `setups.py` or `name_servers.py`."""
 
-from __future__ import annotations
-
 import random
 from base64 import b64encode
 from collections.abc import Callable

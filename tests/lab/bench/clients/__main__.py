@@ -6,8 +6,6 @@ A cell such as `9/15 (6.2)` means: the median client was served again 9 s after 
 6.2 requests of each client failed. docs/concepts/measurements.md says more.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -1,7 +1,5 @@
 """What a driver in products/ is given, and what it must say."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Each client requests a name of its own, and the clients start one after another.
 caches of the resolver and of the clients have any age. All of it follows one timetable, so that a run can be repeated.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

@@ -1,7 +1,5 @@
 """All products suffer the same loss at the same time: when is each client served again?"""
 
-from __future__ import annotations
-
 import tempfile
 import time
 from collections.abc import Mapping

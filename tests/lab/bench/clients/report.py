@@ -1,7 +1,5 @@
 """What clients saw of the loss of a region: how soon they were served again, and the table of it."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import math
@@ -96,7 +94,7 @@ def cells(visits: Iterable[Visit], lost_at: float, survivor: str) -> dict[str, C
 def table(lines: Sequence[Sequence[str]]) -> str:
     """Markdown that can be read in a terminal, too; the first line is the heading."""
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    text = ["| " + " | ".join(map(str.ljust, line, widths)) + " |" for line in lines]
+    text = ["| " + " | ".join(map(str.ljust, line, widths, strict=False)) + " |" for line in lines]
     return "\n".join(
         [text[0], "|" + "|".join("-" * (width + 2) for width in widths) + "|", *text[1:]]
     )

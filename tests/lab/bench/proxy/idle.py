@@ -3,8 +3,6 @@
 Each kind of connection has its own proxies, so that all can be measured at the same time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing
 import signal

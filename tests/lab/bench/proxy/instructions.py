@@ -3,8 +3,6 @@
 Unlike CPU time, the counts hardly depend on what else the machine does. They leave out the work in C and in the kernel.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ Requests arrive at random times, and don't wait for each other. Otherwise a prox
 just then, and the stall would hardly show.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import multiprocessing

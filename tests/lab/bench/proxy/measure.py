@@ -1,7 +1,5 @@
 """Measures the proxies in each scenario, and verifies that each has the features of that scenario."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.client

@@ -1,7 +1,5 @@
 """The situations in which the proxies are measured."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 HOST = "app.example.com"

@@ -1,7 +1,5 @@
 """The backends, and equivalent configurations of gslb, nginx, HAProxy and Caddy, each with one worker."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import subprocess

@@ -1,7 +1,5 @@
 """A backend that answers at once, and then says nothing more: `silent_server.py ADDRESS PORT`."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from typing import cast

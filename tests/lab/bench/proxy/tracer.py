@@ -6,8 +6,6 @@ A process counts from the signal START to the signal STOP. It confirms each with
 program was started: `PID.started`, and `PID.json` with the calls and the instructions of each function.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import runpy
@@ -53,16 +51,13 @@ def main() -> None:
             return trace_periodic
         function = functions[f"{frame.f_globals.get('__name__')}:{frame.f_code.co_qualname}"]
         function.calls += 1
-        # Since Python 3.13, `f_trace_opcodes` has no effect on a frame without a trace function.
+        # `f_trace_opcodes` has no effect on a frame without a trace function.
         frame.f_trace = function.trace
         frame.f_trace_lines = False
         frame.f_trace_opcodes = True
         return function.trace
 
-    def start(_number: int, frame: FrameType | None) -> None:
-        # Python 3.12 reports instructions only if some frame has asked for them before `settrace`.
-        assert frame is not None
-        frame.f_trace_opcodes = True
+    def start(_number: int, _frame: FrameType | None) -> None:
         (folder / f"{os.getpid()}.started").touch()
         sys.settrace(trace_call)
 

@@ -4,8 +4,6 @@ wrk and h2load send everything from one address, and h2load can't vary its heade
 encode their requests in advance, and parse little.
 """
 
-from __future__ import annotations
-
 import random
 import re
 import ssl

@@ -7,8 +7,6 @@ long was the lost region still in the answers? An attack that fails is tried aga
 too; what a node does wrong comes again. Exits with 1 if one of them fails.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

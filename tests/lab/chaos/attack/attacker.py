@@ -5,8 +5,6 @@ It runs as `python -m tests.lab.chaos.attack.attacker NAME BYTES_PER_S PORTS`, u
 It sends from 127.0.0.66, an address that no other client has. BYTES_PER_S 0: once a second.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random

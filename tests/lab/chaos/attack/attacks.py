@@ -3,8 +3,6 @@
 An attack is sent once a second, or again and again at 1 MB/s. A new way to occupy a node is one more line here.
 """
 
-from __future__ import annotations
-
 import gzip
 import struct
 from dataclasses import dataclass

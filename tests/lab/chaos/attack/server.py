@@ -3,8 +3,6 @@
 It reads a body before it answers.
 """
 
-from __future__ import annotations
-
 import sys
 
 from aiohttp import web

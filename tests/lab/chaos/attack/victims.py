@@ -4,8 +4,6 @@ Each line on standard input ends a period; the answer is one line of JSON: by se
 number of exchanges, and how many failed. Each exchange has a new socket, so all workers are asked.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import struct

@@ -6,8 +6,6 @@ It fails if clients notice more of a fault than clients.py allows, if something 
 gauge of active work isn't 0 at the end. The samples and the logs stay in the output folder: see report.py.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import shutil

@@ -1,7 +1,5 @@
 """The clients of the soak test, and what they may notice of a fault."""
 
-from __future__ import annotations
-
 import math
 import random
 import threading

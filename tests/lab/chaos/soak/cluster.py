@@ -1,7 +1,5 @@
 """The cluster of the soak test: `Hosts` with TLS, HTTP/2, TCP, a forwarding front door, sessions and a rate limit."""
 
-from __future__ import annotations
-
 import secrets
 import socket
 import sys

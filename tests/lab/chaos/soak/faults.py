@@ -1,7 +1,5 @@
 """What can fail in the soak test. Each fault is a context manager: it lasts until the context ends."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -6,8 +6,6 @@ than the tolerance from the first part to the second, and again to the third. So
 pass. A process that is replaced begins a new series.
 """
 
-from __future__ import annotations
-
 import csv
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Draws the samples of a soak test as an SVG picture, with one panel for each kind."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 

@@ -3,8 +3,6 @@
 python -m tests.lab.chaos.soak.report build/soak/samples.csv --plot docs/pictures/soak.svg
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ A fault may fail any of these exchanges, so failures only go to `traffic.log`. c
 notice.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random
@@ -81,8 +79,7 @@ class Traffic:
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 await self.exchanges[name](node)
-        # Python 3.11.2 raises AttributeError if a connection with TLS is used after its end.
-        except (OSError, EOFError, H2Error, AssertionError, AttributeError) as error:
+        except (OSError, EOFError, H2Error, AssertionError) as error:
             line = f"{time.strftime('%H:%M:%S')} {name} at {node}: {error!r:.300}"
             with (self._hosts.folder / "traffic.log").open("a") as log:
                 print(line, file=log)

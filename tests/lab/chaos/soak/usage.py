@@ -1,7 +1,5 @@
 """Measures what the nodes and the Redis servers of the soak test hold."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import time

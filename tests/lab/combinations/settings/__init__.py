@@ -1,7 +1,5 @@
 """All settings. To add one, define it in one of these modules, and run all rows: the array changes with it."""
 
-from __future__ import annotations
-
 from tests.lab.combinations.draft import Draft
 from tests.lab.combinations.setting import UNSET, Row, Setting
 from tests.lab.combinations.settings import listeners, nodes, pools, routes, services, zones

@@ -1,7 +1,5 @@
 """Settings of the listeners, which the front door and the regions have alike."""
 
-from __future__ import annotations
-
 import stat
 from pathlib import Path
 

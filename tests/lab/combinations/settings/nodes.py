@@ -1,7 +1,5 @@
 """Settings of whole nodes, and what an operator does to them."""
 
-from __future__ import annotations
-
 import json
 
 from tests.lab.combinations.client import Request

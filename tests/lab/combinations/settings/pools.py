@@ -1,7 +1,5 @@
 """Settings of pools. They apply to all pools, and some add one whose servers fail for their promise."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.lab.combinations.client import Request, Visit

@@ -1,7 +1,5 @@
 """Settings of routes. Most apply to all routes that lead to a pool."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from urllib.parse import urlsplit
 

@@ -1,7 +1,5 @@
 """Settings that decide which region serves a request, and drains."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from concurrent.futures import Future

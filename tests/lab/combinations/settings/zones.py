@@ -1,7 +1,5 @@
 """Settings of the edge's DNS server."""
 
-from __future__ import annotations
-
 import json
 import warnings
 

@@ -6,8 +6,6 @@ The codec is a server for one half of the time, and a client for the other. The 
 .cache/codec/corpus. The exit code is 1 after a finding; conversation.py says what counts as one.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

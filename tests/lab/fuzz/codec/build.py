@@ -1,7 +1,5 @@
 """Builds the source release of ngh2, with the nghttp2 in it, for sanitizers and coverage. All goes to .cache/codec."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -4,8 +4,6 @@ Beside what the sanitizers find, these are faults: any exception, a field that c
 that is sent with other bytes than it was given, and a window of the connection that shrinks for good.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 

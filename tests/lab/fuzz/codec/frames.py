@@ -1,11 +1,7 @@
 """Turns the fuzzer's bytes into frames of HTTP/2. Most are nearly valid: random ones would end a connection at once."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TypeVar
 
-T = TypeVar("T")
 Fields = list[tuple[bytes, bytes]]
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -112,7 +108,7 @@ class Choices:
     def rarely(self) -> bool:
         return self.below(16) == 15
 
-    def one_of(self, choices: Sequence[T]) -> T:
+    def one_of[T](self, choices: Sequence[T]) -> T:
         return choices[self.below(len(choices))]
 
     def raw(self, end: int = 64) -> bytes:

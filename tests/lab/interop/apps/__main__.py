@@ -6,8 +6,6 @@ Each has its usual server and its usual client, which connects with TLS. It need
 /etc/hosts of its own. Exits with 1 if a check fails, and keeps the logs.
 """
 
-from __future__ import annotations
-
 import argparse
 import ctypes
 import os

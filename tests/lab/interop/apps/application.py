@@ -1,7 +1,5 @@
 """What `make -C tests/lab apps` needs to know about an application."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

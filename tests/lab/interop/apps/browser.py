@@ -1,7 +1,5 @@
 """Chromium uses the Django site. It uploads 80 files at once, as a page for photos does, and logs in."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The recipes of tcp.md with the real databases: clients reach only the primary, also after a switchover."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

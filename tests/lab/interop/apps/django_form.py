@@ -1,7 +1,5 @@
 """A Django form with its protection against CSRF, in gunicorn. Django reads a body without a length as empty."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

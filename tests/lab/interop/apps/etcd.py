@@ -1,7 +1,5 @@
 """etcd and its gRPC client, etcdctl."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import secrets

@@ -1,7 +1,5 @@
 """git over HTTP, served by git-http-backend in lighttpd."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

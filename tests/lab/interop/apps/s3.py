@@ -1,7 +1,5 @@
 """boto3 with SeaweedFS, which verifies signatures. They cover the host, so a redirect breaks them."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

@@ -8,8 +8,6 @@ No process of a node may end, no healthy region go down, and no node log a trace
 marks a scenario that takes three times as long as with nginx. Exits with 1 if a scenario fails, and keeps the logs.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -1,7 +1,5 @@
 """Checks one scenario: gslb must complete every request that nginx completes, in the same way."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable, Mapping

@@ -3,8 +3,6 @@
 Both have `start`, which returns a request with the methods `send`, `finish`, `read_head`, `read_body` and `close`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -6,8 +6,6 @@ All clients must be served again by the other region. No process of a surviving 
 down, and no node log a traceback. All limits and probe settings are the defaults. Times are only reported.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

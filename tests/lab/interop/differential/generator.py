@@ -1,7 +1,5 @@
 """The scenarios: fixed ones for the faults that were once found, and one for each seed."""
 
-from __future__ import annotations
-
 import math
 import random
 from dataclasses import replace

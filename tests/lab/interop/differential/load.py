@@ -1,7 +1,5 @@
 """Plays the clients of a scenario against one proxy, and records what each request got. No request is repeated."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc
@@ -12,7 +10,6 @@ import time
 from collections.abc import Awaitable
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import TypeVar
 
 import ngh2
 import uvloop
@@ -45,8 +42,6 @@ OPENING_MAX = 20  # connections that are opened at a time before a burst
 KEYS_PER_GROUP = 100_000
 WEBSOCKET_KEY = "dGhlIHNhbXBsZSBub25jZQ=="
 ERRORS = (*wire.CONNECTION_ERRORS, ngh2.NGH2Error)
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -105,7 +100,7 @@ def _expected(group: Group, key: int) -> Outcome:
     )
 
 
-def run_load(load: Awaitable[T]) -> T:
+def run_load[T](load: Awaitable[T]) -> T:
     """Runs it in uvloop. TERM and HUP cancel it: uvloop would take an exception of theirs for that of a connection."""
 
     async def run() -> T:

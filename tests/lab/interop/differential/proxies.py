@@ -1,7 +1,5 @@
 """The servers, and nginx in the topology of the gslb cluster: one process for each node."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -5,8 +5,6 @@
 It reports the digest of the request's cookie and body in the field `X-Received`, and its port in `X-Server`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -3,8 +3,6 @@
 It shares no code with gslb. Unlike a library, it lets a client choose when it reads and how fast.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

@@ -5,8 +5,6 @@ rewrites what they would forward. Each server then answers with the path that it
 tests/unit/balancer/routing/test_access.py.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import http.client

@@ -268,7 +268,7 @@ def events(text, *, pure):
             )
             for event in (new_pure_parser() if pure else YAML(typ="safe")).parse(text)
         ]
-    except (YAMLError, ValueError):
+    except YAMLError, ValueError:
         return None
 
 

@@ -3,8 +3,6 @@
 Three regions, a steered zone, and dnspython as client and reference.
 """
 
-from __future__ import annotations
-
 import bisect
 import dataclasses
 import random

@@ -1,7 +1,5 @@
 """What to answer, as record sets: chains over zones, parents and children, what is dropped when it doesn't fit."""
 
-from __future__ import annotations
-
 import pytest
 
 from gslb.edge.dns.answers import CHAIN_MAX, fit, heads, pieces, resolve, variant_of

@@ -1,7 +1,5 @@
 """The DNS counters are written to the cells that telemetry assigns to them."""
 
-from __future__ import annotations
-
 from gslb.edge.dns.counters import QueryCounters
 from tests.support.measuring.counters import local_counters
 

@@ -1,7 +1,5 @@
 """Client subnet, cookies and OPT records, checked against dnspython."""
 
-from __future__ import annotations
-
 import ipaddress
 
 import dns.edns

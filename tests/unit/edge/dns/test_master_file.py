@@ -1,7 +1,5 @@
 """Master files, checked against the readers of dnspython and BIND."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 

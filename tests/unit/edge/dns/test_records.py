@@ -1,7 +1,5 @@
 """Records, checked against dnspython's reader."""
 
-from __future__ import annotations
-
 import dns.name
 import dns.rdata
 import dns.rdataclass

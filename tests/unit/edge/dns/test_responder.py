@@ -3,8 +3,6 @@
 Authoritative answers, ECS, EDNS, and the fast path against the slow path.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import ipaddress
 import itertools

@@ -1,7 +1,5 @@
 """Names, queries and compression, checked against dnspython."""
 
-from __future__ import annotations
-
 import dns.message
 import dns.name
 import pytest

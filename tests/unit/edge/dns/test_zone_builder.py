@@ -1,7 +1,5 @@
 """Records that can't stand together are refused, with a remedy."""
 
-from __future__ import annotations
-
 import pytest
 
 from gslb.edge.dns.wire import A, encode_name

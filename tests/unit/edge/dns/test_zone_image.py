@@ -1,7 +1,5 @@
 """Zone images: every name that was packed is found with its records, no other is, and a damaged one is refused."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

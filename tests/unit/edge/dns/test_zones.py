@@ -1,7 +1,5 @@
 """Compiled zones: what can stand in one, RFC 4592's own example, glue and delegations."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

@@ -4,8 +4,6 @@ It has one worker and no DNS, and is fast enough to try each case with many clus
 `python -m tests.unit.health.passive.failing_pool` prints the table in docs/concepts/measurements.md.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """A simulation of edges, regions and a store that exchange probes and reports, and can fail."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import random

@@ -4,8 +4,6 @@
 answers.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections import defaultdict

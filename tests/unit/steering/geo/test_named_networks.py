@@ -1,7 +1,5 @@
 """Rules for networks and AS numbers, corrected locations: every client in a scope gets what a plain model says."""
 
-from __future__ import annotations
-
 import ipaddress
 from dataclasses import replace
 from pathlib import Path

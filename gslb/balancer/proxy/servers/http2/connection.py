@@ -5,8 +5,6 @@ Upstreams, these look like HTTP/1.1 connections, and they are kept idle, retried
 same way. The connection ends with the last of them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

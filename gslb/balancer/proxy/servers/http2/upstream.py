@@ -1,7 +1,5 @@
 """The Upstream for a stream of an HTTP/2 connection: handles gRPC statuses and reset streams."""
 
-from __future__ import annotations
-
 from gslb.balancer.proxy.phases import DISCONNECTED, REQUEST_SENT
 from gslb.balancer.proxy.reports.outcome_reporter import is_server_failure
 from gslb.balancer.proxy.servers.http2.connection import ResponseStream, StreamReset

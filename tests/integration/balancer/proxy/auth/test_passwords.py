@@ -1,7 +1,5 @@
 """The password checker, with its real child process."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Requests that are barely valid, and the request line that the backend must receive."""
 
-from __future__ import annotations
-
 from tests.integration.balancer.proxy.malformed.builders import CHUNKED, H, get, line, post
 
 # name -> request, the request line that the backend must see

@@ -1,7 +1,5 @@
 """Functions that build the messages of this folder's tables."""
 
-from __future__ import annotations
-
 H = b"Host: a.example\r\n"
 CHUNKED = b"Transfer-Encoding: chunked\r\n"
 

@@ -1,7 +1,5 @@
 """Requests with invalid chunked bodies: RFC 9112 §7.1."""
 
-from __future__ import annotations
-
 from tests.integration.balancer.proxy.malformed.builders import CHUNKED, Cases, post
 
 CHUNKS: Cases = {

@@ -1,7 +1,5 @@
 """Requests with invalid or ambiguous framing: RFC 9112 §6, RFC 9110 §8.6."""
 
-from __future__ import annotations
-
 from tests.integration.balancer.proxy.malformed.builders import CHUNKED, Cases, H, get, post
 
 FRAMING: Cases = {

@@ -1,7 +1,5 @@
 """Requests with an invalid request line, field or Host, or over a limit: RFC 9112 §2 to §5, RFC 9110 §5, §7."""
 
-from __future__ import annotations
-
 from tests.integration.balancer.proxy.malformed.builders import CHUNKED, Cases, H, get, line, post
 
 LINES: Cases = {

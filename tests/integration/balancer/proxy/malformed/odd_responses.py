@@ -3,8 +3,6 @@
 Each is sent on a connection that the server closes then. The client must get the status and the body.
 """
 
-from __future__ import annotations
-
 from tests.integration.balancer.proxy.malformed.builders import CHUNKED
 from tests.integration.balancer.proxy.malformed.responses import DATE, reply
 

@@ -3,8 +3,6 @@
 RFC 9112 §2 to §8, RFC 9110 §5, §7.6.1, §8.6, §15.
 """
 
-from __future__ import annotations
-
 from tests.integration.balancer.proxy.malformed.builders import CHUNKED
 
 DATE = b"Date: Thu, 01 Jan 1970 00:00:00 GMT\r\n"

@@ -1,7 +1,5 @@
 """TCP listeners over real sockets: all bytes, half-close, back-pressure, resets, algorithms, PROXY headers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

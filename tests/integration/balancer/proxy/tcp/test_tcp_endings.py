@@ -1,7 +1,5 @@
 """However a connection ends, its last bytes and its end reach the other side, as behind HAProxy."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """TCP listeners with TLS: what precedes the handshake, both directions' ends, and slow peers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

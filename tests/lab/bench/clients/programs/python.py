@@ -6,8 +6,6 @@ UNIX_TIME" is printed, with "-" for the region if it has failed. A client that h
 responses in a row from there, which saves CPU time. All clients trust the authority in $SSL_CERT_FILE.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math
