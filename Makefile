@@ -104,7 +104,7 @@ check: lint  ## run what a pull request must pass, in about eight minutes: lint,
 test-all: programs  ## run all tests, also those that need other programs, root or real time; lists what it had to skip
 	$(BIN)/pytest $(REPEATABLE) $(DURATIONS) $(IN_PARALLEL) $(call workers,3) $(PYTEST)
 
-# A few tests that measure time or list imports fail under coverage.py. It slows the tests down least with Python 3.14.
+# A few tests that measure time or list imports fail under coverage.py.
 coverage: programs  ## report the branches that no test takes, also in the simulator and in nodes; PYTEST="tests/unit" runs some
 	rm -rf build/coverage
 	-$(BIN)/coverage run -m pytest $(REPEATABLE) $(IN_PARALLEL) $(call workers,1) $(PYTEST)

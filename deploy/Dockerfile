@@ -1,6 +1,6 @@
 # One image for every role: `gslb edge …` or `gslb region …` is the command.
 #   docker build -f deploy/Dockerfile -t gslb .
-ARG PYTHON=python:3.11.15-slim-bookworm
+ARG PYTHON=python:3.15.1-slim-trixie
 FROM ${PYTHON} AS build
 # The compiler is for the DNS server's C module, and stays in this stage.
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev

@@ -43,6 +43,9 @@ jobs:
           python-version: ${{ matrix.python }}
           cache: pip
           cache-dependency-path: requirements-dev.txt
+      - uses: actions/setup-node@v6
+        with:
+          node-version-file: .ci/biome/package.json
       - run: make check
 
   docs:

@@ -32,12 +32,12 @@ jobs:
       - name: Install what a developer's machine has
         run: |
           apt-get update
-          apt-get install --yes --no-install-recommends build-essential ca-certificates git netbase python3-dev python3-venv
+          apt-get install --yes --no-install-recommends build-essential ca-certificates git netbase python3
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
           fetch-depth: 0  # `fresh` clones a bundle of the checkout, and that of a shallow one is broken
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: ./.github/actions/debian-languages
       - run: make programs
       - run: ${{ inputs.command }}

@@ -26,7 +26,6 @@ jobs:
           - make -C tests/lab attack ATTACK=--short
           - make -C tests/lab differential DIFFERENTIAL=--ci
           - make -C tests/lab failover-load FAILOVER=--short
-          - make -C tests/lab newest-python
     uses: ./.github/workflows/debian.yaml
     with:
       command: ${{ matrix.command }}

@@ -65,10 +65,11 @@ jobs:
       - name: Install what a developer's machine has
         run: |
           apt-get update
-          apt-get install --yes --no-install-recommends build-essential ca-certificates git python3-dev python3-venv
+          apt-get install --yes --no-install-recommends build-essential ca-certificates git
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: ./.github/actions/debian-languages
       - run: make -C tests/lab ${{ matrix.target }} MINUTES=20
       - name: Keep the inputs for a replay
         if: failure()

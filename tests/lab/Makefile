@@ -6,13 +6,12 @@ SHELL := /usr/bin/env
 MAKEFLAGS += --no-print-directory
 BIN := .venv/bin
 MINUTES ?= 30
-NEWEST_PYTHON := $(lastword $(shell deploy/pythons list))
 OLDEST_PYTHON := $(firstword $(shell deploy/pythons list))
 export PATH := $(PATH):/usr/sbin:/sbin
 unexport PYTHONDONTWRITEBYTECODE
 
 .NOTPARALLEL:
-.PHONY: help .venv fresh guards image screenshots cluster clients overload drill-report attack combinations differential failover-load deployment primary apps servers paths testssl acme-faults kubernetes fuzz fuzz-codec fuzz-framing fuzz-udp soak newest newest-python python-release oldest
+.PHONY: help .venv fresh guards image screenshots cluster clients overload drill-report attack combinations differential failover-load deployment primary apps servers paths testssl acme-faults kubernetes fuzz fuzz-codec fuzz-framing fuzz-udp soak newest python-release oldest
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' tests/lab/Makefile | sed -E 's/:[^#]*## */\t/' | expand -t 18
@@ -25,12 +24,6 @@ help:  ## list the targets
 	rm -rf .cache/kubernetes
 	micromamba create --quiet --yes --prefix $(ROOT)/.cache/kubernetes --channel conda-forge --file .ci/kubernetes.txt
 	@touch .cache/kubernetes/.installed
-
-../../.cache/python-%/.installed:
-	@command -v micromamba >/dev/null || { echo "Python $* comes from conda-forge: install micromamba first" >&2; exit 1; }
-	rm -rf .cache/python-$*
-	micromamba create --quiet --yes --prefix $(ROOT)/.cache/python-$* --channel conda-forge python=$*
-	@touch .cache/python-$*/.installed
 
 # The Django of Debian 12 has no CONN_HEALTH_CHECKS.
 ../../.cache/django/.installed: deployment/primary/requirements.txt | .venv
@@ -45,7 +38,7 @@ help:  ## list the targets
 
 fresh:  ## run `make demo` and `make test` as an ordinary user on a new, minimal Debian; FRESH=--help lists the options
 	.ci/apt mmdebstrap:mmdebstrap
-	python3 -m tests.lab.deployment.fresh $(if $(strip $(PYTHON)),--python $(PYTHON)) $(FRESH)
+	"$$(deploy/pythons choose)" -m tests.lab.deployment.fresh $(FRESH)
 
 guards: .venv  ## remove each guard from a copy of the code: a test must fail
 	.ci/apt redis-server:redis-server
@@ -154,7 +147,7 @@ fuzz-framing: .venv  ## fuzz HTTP/1.1 for MINUTES: h11 and llhttp must read what
 	$(BIN)/python -m tests.lab.fuzz.framing --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 
 fuzz-udp: .venv  ## fuzz the compiled UDP loop under AddressSanitizer, and compare it with the Python loop, for MINUTES
-	.ci/apt gcc:gcc /usr/share/doc/python3-dev:python3-dev
+	.ci/apt gcc:gcc
 	$(BIN)/python -m tests.lab.fuzz.udp --minutes $(MINUTES) $(if $(SEED),--seed $(SEED)) $(FUZZ)
 
 soak: .venv  ## run a cluster under load for MINUTES, with a fault or a change every 20 s: nothing may keep growing; SEED=7 repeats one
@@ -165,10 +158,6 @@ newest:  ## run lint and the tests with the newest release of each package, in .
 	PYTHON="$(PYTHON)" .ci/venv .cache/newest
 	.cache/newest/bin/python -m pip --quiet install --upgrade --upgrade-strategy eager --editable '.[build,test,lint]'
 	$(MAKE) --assume-old=.venv/.tools BIN=.cache/newest/bin lint test-all
-
-newest-python: ../../.cache/python-$(NEWEST_PYTHON)/.installed  ## run `make test` with the newest supported Python; NEWEST_PYTHON=3.13 takes another
-	PYTHON=.cache/python-$(NEWEST_PYTHON)/bin/python .ci/venv .cache/venv-$(NEWEST_PYTHON) requirements-dev.txt
-	$(MAKE) --assume-old=.venv/.tools BIN=.cache/venv-$(NEWEST_PYTHON)/bin test
 
 python-release:  ## fail if a Python has been released that is newer than the supported ones
 	@$(MAKE) --silent .cache/uv

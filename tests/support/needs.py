@@ -80,7 +80,7 @@ PACKAGES = {  # Debian's package for each program
     "prometheus-alertmanager": "prometheus-alertmanager",
     "promtool": "prometheus",
     "ps": "procps",
-    "python-headers": "python3-dev",
+    "python-headers": "",  # they come with the interpreter
     "redis-cli": "redis-tools",
     "redis-server": "redis-server",
     "ss": "iproute2",

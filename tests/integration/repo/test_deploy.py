@@ -180,6 +180,24 @@ def test_the_installer_refuses_an_upgrade_that_would_freeze_the_nodes(
     assert (done.returncode, "only 100 MiB of memory" in done.stderr) == (is_refused, is_refused)
 
 
+@pytest.mark.parametrize(
+    ("folders", "is_refused"),
+    [
+        ("/usr /usr", False),
+        ("/opt/python /opt/python", False),
+        ("/root/.pyenv/versions/3.15 /opt/python", True),
+        ("/usr/local /home/ops/.local/share/uv/python/3.15", True),
+    ],
+)
+def test_the_installer_refuses_a_python_that_the_units_hide(folders, is_refused):
+    text = (DEPLOY / "install").read_text()
+    functions = re.findall(r"(?ms)^(?:fail|check_python_location)\(\).*?^}", text)
+    python = f"answer() {{ echo {folders}; }}; python=answer"
+    command = ["sh", "-euc", "\n".join((*functions, python, "check_python_location"))]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, "in a home directory" in done.stderr) == (is_refused, is_refused)
+
+
 # The image
 
 DOCKERFILE = (DEPLOY / "Dockerfile").read_text()

@@ -82,7 +82,7 @@ def run_ci(folder: Path, failing: str) -> subprocess.CompletedProcess[str]:
     return run(str(folder / ".ci/run"), PATH=f"{folder}:{os.defpath}")
 
 
-@pytest.mark.parametrize("target", ["lint", "newest-python", "drill-report", "soak", "test-all"])
+@pytest.mark.parametrize("target", ["lint", "drill-report", "soak", "test-all"])
 def test_ci_ends_with_the_check_that_fails(tmp_path: Path, target: str) -> None:
     done = run_ci(tmp_path, failing=target)
     assert done.returncode == 1

@@ -66,21 +66,16 @@ def test_the_metadata_agrees_with_the_list():
 
 
 def test_the_documents_name_the_supported_versions():
-    ranges_in = re.compile(r"Python (3\.\d+ (?:to 3\.\d+|or newer))").findall
+    ranges_in = re.compile(r"Python (3\.\d+(?: to 3\.\d+| or newer)?)(?!\.?\d)").findall
     named = {
         (path.name, words)
         for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"))
         if path.name != "CHANGELOG.md"  # earlier releases keep their versions
         for words in ranges_in(" ".join(path.read_text().split()))
     }
-    expected = f"{SUPPORTED[0]} to {SUPPORTED[-1]}"
+    expected = " to ".join(dict.fromkeys((SUPPORTED[0], SUPPORTED[-1])))
     assert ("README.md", expected) in named
     assert [(name, words) for name, words in named if words != expected] == []
-
-
-def test_the_lab_tests_the_newest_supported_version():
-    command = ["make", "-C", ROOT / "tests/lab", "--dry-run", "--always-make", "newest-python"]
-    assert f" python={SUPPORTED[-1]}\n" in subprocess.check_output(command, text=True)
 
 
 @pytest.mark.parametrize(

@@ -1,13 +1,12 @@
 """`make -C tests/lab fresh`: runs the README's two commands as a new user would, on a new and minimal Debian.
 
-mmdebstrap builds it from this machine's apt sources, with only git, make, python3 and ca-certificates. An ordinary user
-clones HEAD there, and runs `make demo` and `make test`. It needs root, and nothing but Python's standard library.
+mmdebstrap builds it from this machine's apt sources, with only git, make, python3 and ca-certificates. Debian's
+Python is too old, so it also gets a copy of the one that runs this program. An ordinary user clones HEAD there, and
+runs `make demo` and `make test`. It needs root, and nothing but Python's standard library.
 
 The machine has its own mounts and process ids, so nothing of it outlives this program. It shares the network of this
 host, from which it gets its packages: stop a running demo first.
 """
-
-from __future__ import annotations
 
 import argparse
 import contextlib
@@ -92,10 +91,9 @@ class Machine:
             )
             subprocess.run(clone, check=True)
 
-    def add_python(self, python: str) -> None:
-        """Copies another interpreter, which must bring its own libraries, as those of conda-forge and uv do."""
-        ask = "import os, sys; print(sys.base_prefix); print(os.path.realpath(sys.executable))"
-        prefix, program = subprocess.check_output([python, "-c", ask], text=True).splitlines()
+    def add_python(self) -> None:
+        """Copies this interpreter, which must bring its own libraries, as those of conda-forge and uv do."""
+        prefix, program = sys.base_prefix, os.path.realpath(sys.executable)
         if prefix == "/usr":
             sys.exit(
                 "PYTHON must be an interpreter in a folder of its own, such as one from conda-forge or uv"
@@ -306,8 +304,7 @@ def check(root: Path, options: argparse.Namespace) -> None:
                 )
     machine.mount()
     machine.prepare()
-    if options.python:
-        machine.add_python(options.python)
+    machine.add_python()
     if options.only != "test":
         run_demo(machine, pause=options.pause)
     if options.only != "demo":
@@ -320,9 +317,6 @@ def main() -> int:
         prog='make -C tests/lab fresh FRESH="…"', description=__doc__.partition("\n")[0]
     )
     parser.add_argument("--only", choices=("demo", "test"), help="run only one of the two commands")
-    parser.add_argument(
-        "--python", help="use this interpreter of this host, from conda-forge or uv; or: PYTHON=…"
-    )
     parser.add_argument(
         "--base", type=Path, help="keep the new Debian in this folder, or take it from there"
     )

@@ -1,6 +1,7 @@
 """Builds the image of deploy/Dockerfile without a daemon or a registry, with buildah and mmdebstrap."""
 
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
@@ -8,7 +9,7 @@ ROOT = Path(__file__).resolve().parents[3]
 BASE = "localhost/python"
 # of this machine, which may know authorities of its own
 CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
-PACKAGES = "python3,libpython3-dev,python3-venv,python-is-python3,ca-certificates"
+PACKAGES = "ca-certificates"
 SOURCES = ("/etc/apt/sources.list.d/debian.sources", "/etc/apt/sources.list")
 
 
@@ -19,7 +20,10 @@ def run(*command: str, source: bytes = b"") -> str:
 
 
 def build_base(buildah: list[str]) -> None:
-    """An image like python:3.11-slim, of this machine's release of Debian."""
+    """An image like python:slim, of this machine's release of Debian and a copy of this interpreter."""
+    assert sys.base_prefix != "/usr", (
+        "Python must have a folder of its own, as from conda-forge or uv"
+    )
     sources = next(Path(source) for source in SOURCES if Path(source).exists())
     hook = f"--customize-hook=copy-in {CERTIFICATES} /etc/ssl/certs"
     options = ["--variant=minbase", f"--include={PACKAGES}", hook]
@@ -27,7 +31,9 @@ def build_base(buildah: list[str]) -> None:
     with tempfile.TemporaryDirectory() as folder:
         run("mmdebstrap", *options, "", f"{folder}/base.tar", "-", source=sources.read_bytes())
         run(*buildah, "add", container, f"{folder}/base.tar", "/")
-    run(*buildah, "config", "--env", f"PIP_CERT={CERTIFICATES}", container)
+    run(*buildah, "add", container, str(Path(sys.base_prefix).resolve()), "/opt/python")
+    path = "PATH=/usr/sbin:/usr/bin:/opt/python/bin"
+    run(*buildah, "config", "--env", f"PIP_CERT={CERTIFICATES}", "--env", path, container)
     run(*buildah, "commit", "--rm", container, BASE)
 
 
