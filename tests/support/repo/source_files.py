@@ -27,7 +27,7 @@ def held_as_core() -> list[str]:
     inside = tuple(f"{module}." for module in core["source_modules"])
     shells = tuple(
         line.partition(" -> ")[0].removesuffix(".*") + "."
-        for line in core["ignore_imports"]
+        for line in core["ignored_imports"]
         if line.endswith(" -> *")
     )
     prefixes = {name: f"{dotted(name)}." for name in MODULES}
