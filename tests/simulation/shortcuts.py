@@ -56,5 +56,5 @@ class _Lua(scripting_mixin.LUA_MODULE.LuaRuntime):
     def __init__(self, *_: object, **__: object) -> None:
         self._compile = cache(self.compile)
 
-    def execute(self, script: bytes | str) -> Any:
-        return None if script == "collectgarbage()" else self._compile(script)()
+    def execute(self, script: bytes | str, *args: object) -> Any:
+        return None if script == "collectgarbage()" else self._compile(script)(*args)

@@ -2,9 +2,9 @@
 
 Usage: `python -m gslb.tools.demo.embedded_store SOCKET`
 
-Its Lua has no sandbox, so anyone who can connect can run any program as this user. It therefore
-listens only on a Unix socket that is closed to other users. It never uses a TCP port, which every
-account and every web page on this host could reach.
+Anyone who can connect can change all data, and run Lua as this user. It therefore listens only on a
+Unix socket that is closed to other users. It never uses a TCP port, which every account and every
+web page on this host could reach.
 
 fakeredis's own server supports only TCP, and polls in a thread for each client. This one needs less
 than half the CPU time, but uses two private names of fakeredis. pyproject.toml therefore allows
