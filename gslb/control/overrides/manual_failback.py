@@ -15,6 +15,8 @@ A region without clients isn't held: neither an idle standby, nor one whose clie
 So the region that served last is normally one that isn't held. The clients of a new service count as
 those of its primary, even if that isn't up yet: what they write to the standby is missing there, too.
 For the same reason, a standby is held if it is lost when its turn comes, and the next one takes over.
+But an edge that learns of a move when a partition ends still has its view from the partition. It gives
+the standby some time, since that has probably had the clients all along.
 
 Rule 34 lets only one side take writes. It has two exceptions:
 
@@ -172,7 +174,8 @@ class ServingRegions:
         failovers_in_s: See Status.
         undecided: The `service@region` of `by_service` whose state is unknown. They keep their
             clients for the delay, so that a standby that answers sooner doesn't get them. Those
-            that are `never_reached` keep them without a limit.
+            that are `never_reached` keep them without a limit. It also has the standbys whose loss
+            may be out of date.
     """
 
     by_service: dict[str, tuple[str, ...]] = field(default_factory=dict)
@@ -186,6 +189,7 @@ class ServingRegions:
     _unserved_at: dict[str, float] = field(default_factory=dict)  # by service
     _draining_since: dict[str, float] = field(default_factory=dict)  # by `service@region`
     _undecided_until: dict[str, float] = field(default_factory=dict)  # by `service@region`
+    _doubted_until: dict[str, float] = field(default_factory=dict)  # likewise: see `_doubt_losses`
 
     def restore(self, by_service: Mapping[str, Sequence[str]], now: float) -> None:
         """Restore `by_service`. The regions may be starting together with this edge."""
@@ -236,6 +240,7 @@ class ServingRegions:
         now: float,
         *,
         is_isolated: bool,
+        is_rejoining: bool = False,
         expiring: Collection[str] = (),
         never_reached: Collection[str] = (),
     ) -> list[str]:
@@ -247,6 +252,7 @@ class ServingRegions:
             failing_since: For each lost `service@region` that still fails, when that began.
             now: The time in seconds.
             is_isolated: This edge reaches no region, so the states are only the last known ones.
+            is_rejoining: This edge has just begun to hear a node that was silent.
             expiring: The `service@region` whose override expires. They are held if they are down then.
             never_reached: The lost `service@region` that this edge hasn't seen fail. They keep their clients.
         """
@@ -261,7 +267,8 @@ class ServingRegions:
             for key, delay_s in self._unknown(services, status)
         }
         self.undecided = {key for key, until in self._undecided_until.items() if now < until}
-        self.undecided.update(never_reached)
+        self._doubt_losses(services if is_rejoining else (), status, now)
+        self.undecided.update(never_reached, self._doubted_until)
         status = _with_patience(status, self.undecided)
         kept = _with_patience(status, self.failovers_in_s)
         before, self.by_service = self.by_service, {}
@@ -346,6 +353,22 @@ class ServingRegions:
                 is_outranked = states.get(name) is State.UNKNOWN and State.UP in states.values()
                 if is_outranked and service.has_manual_failback_in(name):
                     yield service_key(service.name, name), service.failover_delay_s
+
+    def _doubt_losses(self, services: Iterable[Service], status: Status, now: float) -> None:
+        """Wait for the lost standbys whose turn has come because of another node's override."""
+        for service in services:
+            held = status.held.get(service.name, ())
+            had_clients = self.by_service.get(service.name, ())
+            if not had_clients or not set(had_clients).issubset(held):
+                continue
+            regions = [region for region in service.regions if region.name not in held]
+            if takers := [one.name for one in regions_with_clients(service, regions, status)]:
+                for key in _passed_over(service, regions, status, takers):
+                    self._doubted_until.setdefault(key, now + RETURN_TOGETHER_S)
+        for key, until in list(self._doubted_until.items()):
+            target = OverrideTarget.parse(key)
+            if now >= until or not is_lost(status.of(target.service, target.region)):
+                del self._doubted_until[key]
 
     def _leaves_whole(self, region: Region, status: Status) -> bool:
         """Whether to hold a region for all services. That must not cut the delay of any short."""

@@ -33,8 +33,8 @@ def status(**regions):
     return Status(regions=dict.fromkeys(("eu", "us", "ap"), RegionStatus(State.UP)) | regions)
 
 
-def observe(serving, seen, now=0.0, service=WWW, *, is_isolated=False):
-    return serving.observe([service], seen, {}, now, is_isolated=is_isolated)
+def observe(serving, seen, now=0.0, service=WWW, *, is_isolated=False, **facts):
+    return serving.observe([service], seen, {}, now, is_isolated=is_isolated, **facts)
 
 
 def after_all_were_up(service=WWW):
@@ -100,6 +100,24 @@ def test_a_standby_that_misses_its_turn_is_held(service, seen, targets):
     serving = after_all_were_up(service)
     assert observe(serving, seen, service=service) == targets
     assert observe(serving, seen, service=service) == []
+
+
+def test_the_view_from_a_partition_does_not_hold_the_standby_that_has_the_clients():
+    """The other side's hold arrives with the link, and only then do the probes pass again."""
+    serving = after_all_were_up()
+    held = {"www": ("eu",)}
+    assert observe(serving, replace(status(us=DOWN), held=held), is_rejoining=True) == []
+    assert (serving.by_service, serving.undecided) == ({"www": ("us",)}, {"www@us"})
+    assert observe(serving, replace(status(), held=held), 1.0, is_rejoining=True) == []
+    assert (serving.by_service, serving.undecided) == ({"www": ("us",)}, set())
+
+
+def test_a_standby_that_stays_down_after_a_partition_is_held():
+    serving = after_all_were_up()
+    seen = replace(status(us=DOWN), held={"www": ("eu",)})
+    for now, targets in ((0.0, []), (RETURN_TOGETHER_S - 1, []), (RETURN_TOGETHER_S, ["www@us"])):
+        assert observe(serving, seen, now, is_rejoining=True) == targets
+    assert serving.by_service == {"www": ("ap",)}
 
 
 def test_a_primary_that_was_never_up_is_held_when_its_clients_go_elsewhere():
