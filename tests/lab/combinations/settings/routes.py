@@ -272,8 +272,9 @@ def auth(draft: Draft, value: str) -> None:
     draft.add_pool("sso", proxy_protocol=None)
     sign_on = {"pool": "sso", "path": "/check", "headers": ["x-login"], "sign_in": "/app/login"}
     password = {"file": draft.site.folder / "htpasswd"}
+    draft.every_route["auth"] = "none"
     draft.routes["member"] = {"pool": "web", "auth": {"forward": sign_on}}
-    draft.routes["staff"] = {"pool": "web", "auth": {"basic": password}}
+    draft.routes["private"] = {"pool": "web", "auth": {"basic": password}}
 
 
 @auth.promise
@@ -281,7 +282,7 @@ def only_logins_reach_a_server(trial: Trial, value: str) -> Claims:
     login = {"authorization": f"Basic {b64encode(LOGIN).decode()}"}
     for node in ENTRIES:
         for body in (b"", TEXT[:20_000]):
-            request = Request("login", "/staff", method="POST", body=body, node=node)
+            request = Request("login", "/private", method="POST", body=body, node=node)
             visit = trial.send(request, pool=None)
             yield visit, visit.status, 401
             visit = trial.send(request, fields=login)
