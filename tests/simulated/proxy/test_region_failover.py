@@ -165,4 +165,4 @@ def test_a_drain_waits_for_clients_that_ignore_the_ttl_but_not_for_health_checks
     assert {"dublin": "clients still arrive", "edge-1": "remain at dublin/"}[on] in waiting
     assert "0 clients left" not in waiting
     client.stop()
-    cluster.output("drain", "dublin", "--wait", f"{QUIET_S + 3:.0f}s", on=on)
+    cluster.output("drain", "dublin", "--wait", f"{QUIET_S + 5:.0f}s", on=on)

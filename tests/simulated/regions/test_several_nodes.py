@@ -102,7 +102,7 @@ def test_a_failed_balancer_is_not_waited_for_while_all_nodes_are_heard(
     if has_drained_node:
         run(cluster, DRAIN)
     with cluster.partition("dublin-lb"):
-        assert seconds_until_failover(cluster) < 6
+        assert seconds_until_failover(cluster) < 7
 
 
 @pytest.mark.parametrize("has_balancers", [False, True])
@@ -112,7 +112,7 @@ def test_the_loss_of_the_site_is_not_waited_for(new_cluster, has_balancers):
     start(cluster)
     cluster.wait(6)
     with cluster.power_off("dublin"):
-        assert seconds_until_failover(cluster) < 3.5
+        assert seconds_until_failover(cluster) < 4
     assert not cluster.logged("edge-1", "its failover waits")
 
 

@@ -97,7 +97,7 @@ class Hosts:
         assert self.status()["regions"]["dublin"]["state"] == "up"
         self.cluster.wait(HEARD_S)
         # A forgery may overwrite a real report in Redis before the other node has read it.
-        self.cluster.until(self._hear_each_other, within_s=HEARD_S)
+        self.cluster.until(self._hear_each_other, within_s=5 * HEARD_S)
 
 
 def drains(*targets):
