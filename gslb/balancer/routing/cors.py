@@ -16,7 +16,7 @@ _remove_grants = re.compile(
     rb"\naccess-control-allow-(?:origin|credentials):[^\n]*+", re.IGNORECASE
 ).sub
 _varies_by_origin = re.compile(
-    rb"\nvary:(?:[^\r]*,)?[ \t]*+origin[ \t]*+[,\r]", re.IGNORECASE
+    rb"\nvary:(?:[^\r\n]*,)?[ \t]*+origin[ \t]*+[,\r]", re.IGNORECASE
 ).search
 _PREFLIGHT_START = (
     b"HTTP/1.1 204 No Content\r\n"

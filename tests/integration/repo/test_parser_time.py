@@ -77,6 +77,7 @@ NOT_DRIVEN = {
     "gslb.health.passive.passive_checks.VoteTally.add_good": "it keeps what it is given",
     "gslb.health.passive.passive_checks.VoteTally.add_passed_on": "it keeps what it is given",
     "gslb.health.passive.passive_checks.VoteTally.turn_failed": "it keeps what it is given",
+    "gslb.model.passwords.parse_users": "it reads files of the configuration, in one pass",
     "gslb.model.public_keys.PublicKey.of": "it encodes a key in Base64",
     "gslb.model.public_keys.key_tag": "it adds up the bytes of a key",
     "gslb.balancer.sessions.stickiness.StickTable.learn": "it hashes a value that isn't long",

@@ -17,6 +17,7 @@ from gslb.balancer.proxy.servers.protocols import UpstreamProtocol, needs_altern
 from gslb.balancer.proxy.servers.sni import server_name_for
 from gslb.balancer.proxy.servers.upstream import ServerConnections
 from gslb.balancer.routing.access import AccessControl
+from gslb.balancer.routing.cors import Cors
 from gslb.balancer.routing.location import (
     LocationRewrite,
     location_path,
@@ -60,7 +61,13 @@ from gslb.health.regions.region_view import RegionHealth
 from gslb.health.regions.targets import AddressSet, Reach, Targets
 from gslb.http import grpc
 from gslb.http.access_lines import AccessLines, Details
-from gslb.http.chunked import ChunkDecoder, ChunkedBody, ChunkedEncoder, ObservedChunks
+from gslb.http.chunked import (
+    ChunkDecoder,
+    ChunkedBody,
+    ChunkedEncoder,
+    EditedTrailers,
+    ObservedChunks,
+)
 from gslb.http.client_address import NOBODY, client_end, parse_networks
 from gslb.http.client_certificate import forwarded_certificate
 from gslb.http.compression import Compression, coded_head, not_modified_head
@@ -69,6 +76,7 @@ from gslb.http.cookies import (
     cookie_set_by,
     take_cookie,
     with_cookie,
+    with_private_cookies,
     without_cookie,
 )
 from gslb.http.forwarding import (
@@ -123,6 +131,7 @@ from gslb.model import (
     ServerTls,
     ServiceNames,
 )
+from gslb.model.cors import CorsRule
 from gslb.store import encoding
 from gslb.store.replay import ReplayGuard
 from gslb.store.senders import Senders
@@ -145,6 +154,7 @@ class Reader(NamedTuple):
 TRUSTED = parse_networks(["0.0.0.0/0"])
 PATHS = PatternSet(("/a/[^/]*", ".*b.*c.*"))
 COMPRESSION = Compression(CompressionRule(types=frozenset({"text/*"}), min_bytes=0))
+CORS = Cors(CorsRule(("https://host",)))
 EDITS = HeaderEdits(HeadEdits((("X-A", "b"),), (), ("X-Test",)))
 TEMPLATE = HeaderTemplate("{target} {header:X-Test} {cookie:session} {query:q}")
 LOG_LINES = AccessLines("json_extended")
@@ -221,6 +231,8 @@ def read_response(data: bytes) -> None:
         switch_head(head, b"websocket")
     sent = EDITS.apply_to_message(response_head(head, CHUNKED, close=False, date=b"today"))
     LocationRewrite("/app/*", "/").apply(sent, "host", ())
+    with_private_cookies(sent, b"Set-Cookie: a=b\r\n")
+    CORS.apply(Request(b"GET", "eu", b"/", b"", b""), sent)
     location_path(sent)
     remove_server_origin(sent, "host", Server("a", "host", 80), (), has_tls=True)
     redirect = b"HTTP/1.1 302" + sent[12:]
@@ -238,7 +250,7 @@ def read_response(data: bytes) -> None:
 
 
 def read_chunks(data: bytes, blame: str = "client") -> None:
-    body = ObservedChunks(ChunkedBody(blame), ChunkDecoder().feed)
+    body = ObservedChunks(EditedTrailers(ChunkedBody(blame), bytes.lower), ChunkDecoder().feed)
     pieces, _ = body.feed(data)
     ChunkedEncoder(COMPRESSION.coder("gzip")).encode(pieces)
     ChunkedEncoder(COMPRESSION.coder("zstd")).encode(pieces)
