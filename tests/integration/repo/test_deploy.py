@@ -185,8 +185,8 @@ def test_the_installer_refuses_an_upgrade_that_would_freeze_the_nodes(
     [
         ("/usr /usr", False),
         ("/opt/python /opt/python", False),
-        ("/root/.pyenv/versions/3.15 /opt/python", True),
-        ("/usr/local /home/ops/.local/share/uv/python/3.15", True),
+        (f"{Path('/root', '.pyenv')} /opt/python", True),
+        (f"/usr/local {Path('/home', 'ops', '.local')}", True),
     ],
 )
 def test_the_installer_refuses_a_python_that_the_units_hide(folders, is_refused):

@@ -239,6 +239,8 @@ def test_the_lock_files_have_what_is_declared() -> None:
         (development, [dependency for extra in extras.values() for dependency in extra]),
     ):
         for requirement in map(Requirement, declared):
+            if requirement.marker and not requirement.marker.evaluate():
+                continue
             version, _ = pins.get(normal(requirement.name), ("", False))
             assert version and version in requirement.specifier, f"{requirement}: run `make lock`"
 

@@ -360,7 +360,7 @@ async def test_a_master_that_is_announced_by_address_needs_a_name_of_the_url(ser
         issued = authority.issue(name)
         files = f"tls-cert-file {issued.certificate}", f"tls-key-file {issued.key}"
         tls = "port 0", f"tls-port {port}", "tls-auth-clients no", *files
-        return servers.start(str(port), port, *tls, *lines, sentinel=bool(lines))
+        return servers.start(str(port), port, *tls, *lines, is_sentinel=bool(lines))
 
     port = start(
         "localhost",

@@ -5,6 +5,8 @@ import sys
 import tempfile
 from pathlib import Path
 
+from tests.support.needs import FULL_PATH
+
 ROOT = Path(__file__).resolve().parents[3]
 BASE = "localhost/python"
 # of this machine, which may know authorities of its own
@@ -32,7 +34,7 @@ def build_base(buildah: list[str]) -> None:
         run("mmdebstrap", *options, "", f"{folder}/base.tar", "-", source=sources.read_bytes())
         run(*buildah, "add", container, f"{folder}/base.tar", "/")
     run(*buildah, "add", container, str(Path(sys.base_prefix).resolve()), "/opt/python")
-    path = "PATH=/usr/sbin:/usr/bin:/opt/python/bin"
+    path = f"PATH={FULL_PATH}:/opt/python/bin"
     run(*buildah, "config", "--env", f"PIP_CERT={CERTIFICATES}", "--env", path, container)
     run(*buildah, "commit", "--rm", container, BASE)
 
