@@ -181,7 +181,7 @@ def test_the_installer_refuses_an_upgrade_that_would_freeze_the_nodes(
 
 
 @pytest.mark.parametrize(
-    ("folders", "is_refused"),
+    ("paths", "is_refused"),
     [
         ("/usr /usr", False),
         ("/opt/python /opt/python", False),
@@ -189,10 +189,10 @@ def test_the_installer_refuses_an_upgrade_that_would_freeze_the_nodes(
         (f"/usr/local {Path('/home', 'ops', '.local')}", True),
     ],
 )
-def test_the_installer_refuses_a_python_that_the_units_hide(folders, is_refused):
+def test_the_installer_refuses_a_python_that_the_units_hide(paths, is_refused):
     text = (DEPLOY / "install").read_text()
     functions = re.findall(r"(?ms)^(?:fail|check_python_location)\(\).*?^}", text)
-    python = f"answer() {{ echo {folders}; }}; python=answer"
+    python = f"answer() {{ echo {paths}; }}; python=answer"
     command = ["sh", "-euc", "\n".join((*functions, python, "check_python_location"))]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode, "in a home directory" in done.stderr) == (is_refused, is_refused)

@@ -104,7 +104,9 @@ def test_a_supported_python_is_preferred(tmp_path, interpreters, variables, chos
     assert done.stderr == ("" if is_supported else warning)
 
 
-@pytest.mark.parametrize("command", [(".ci/venv", ".venv"), ("deploy/install",)])
+@pytest.mark.parametrize(
+    "command", [(".ci/venv", ".venv"), ("deploy/install",), ("deploy/install", "--redis")]
+)
 def test_an_old_python_is_refused_before_anything_is_created(tmp_path, command):
     host = Host(tmp_path, 11, 13)
     host.add_script("python3", "echo 3.9")
