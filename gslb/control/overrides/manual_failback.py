@@ -147,16 +147,17 @@ def pairs_without_sessions(
     }
 
 
-def expiring_pairs(services: Iterable[Service], active: Sequence[Override]) -> set[str]:
-    """Return each `service@region` whose clients are moved by an override that expires."""
+def stopped_pairs(
+    services: Iterable[Service], active: Sequence[Override]
+) -> dict[str, StateOverride | Weight]:
+    """Return the override of each `service@region` whose clients are moved by one."""
     index = HoldIndex(active)
-    pairs = set()
-    for service in services if active else ():
-        for region in service.regions:
-            override = index.of(service.name, region.name)
-            if override is not None and override.expires_ms:
-                pairs.add(service_key(service.name, region.name))
-    return pairs
+    return {
+        service_key(service.name, region.name): override
+        for service in (services if active else ())
+        for region in service.regions
+        if (override := index.of(service.name, region.name))
+    }
 
 
 # When a hold begins
@@ -240,9 +241,9 @@ class ServingRegions:
         now: float,
         *,
         is_isolated: bool,
-        is_rejoining: bool = False,
         expiring: Collection[str] = (),
         never_reached: Collection[str] = (),
+        missed: Collection[str] = (),
     ) -> list[str]:
         """Return the regions and `service@region` to hold, because this Status moves their clients.
 
@@ -252,9 +253,9 @@ class ServingRegions:
             failing_since: For each lost `service@region` that still fails, when that began.
             now: The time in seconds.
             is_isolated: This edge reaches no region, so the states are only the last known ones.
-            is_rejoining: This edge has just begun to hear a node that was silent.
             expiring: The `service@region` whose override expires. They are held if they are down then.
             never_reached: The lost `service@region` that this edge hasn't seen fail. They keep their clients.
+            missed: The `service@region` whose override was set while a node was silent here.
         """
         self._draining_since = {
             key: self._draining_since.get(key, now) for key in self._self_draining(services, status)
@@ -267,7 +268,7 @@ class ServingRegions:
             for key, delay_s in self._unknown(services, status)
         }
         self.undecided = {key for key, until in self._undecided_until.items() if now < until}
-        self._doubt_losses(services if is_rejoining else (), status, now)
+        self._doubt_losses(services, status, missed, now)
         self.undecided.update(never_reached, self._doubted_until)
         status = _with_patience(status, self.undecided)
         kept = _with_patience(status, self.failovers_in_s)
@@ -354,17 +355,22 @@ class ServingRegions:
                 if is_outranked and service.has_manual_failback_in(name):
                     yield service_key(service.name, name), service.failover_delay_s
 
-    def _doubt_losses(self, services: Iterable[Service], status: Status, now: float) -> None:
-        """Wait for the lost standbys whose turn has come because of another node's override."""
-        for service in services:
+    def _doubt_losses(
+        self, services: Iterable[Service], status: Status, missed: Collection[str], now: float
+    ) -> None:
+        """Wait for the lost standbys whose turn has come while this edge was cut off."""
+        for service in services if missed else ():
             held = status.held.get(service.name, ())
             had_clients = self.by_service.get(service.name, ())
-            if not had_clients or not set(had_clients).issubset(held):
+            if not had_clients or not all(
+                name in held and service_key(service.name, name) in missed for name in had_clients
+            ):
                 continue
             regions = [region for region in service.regions if region.name not in held]
             if takers := [one.name for one in regions_with_clients(service, regions, status)]:
                 for key in _passed_over(service, regions, status, takers):
                     self._doubted_until.setdefault(key, now + RETURN_TOGETHER_S)
+                    self._vacated.add(key)  # no `failover_delay` follows
         for key, until in list(self._doubted_until.items()):
             target = OverrideTarget.parse(key)
             if now >= until or not is_lost(status.of(target.service, target.region)):

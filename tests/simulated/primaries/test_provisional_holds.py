@@ -347,6 +347,17 @@ def test_if_the_primary_site_loses_its_uplink_the_hold_stays(new_cluster, writes
     assert (BOTH_SERVED.lower() in pages(cluster)) is ("dublin" in writes_at)
 
 
+def test_a_drain_just_after_a_node_has_started_does_not_wait_for_a_dead_standby(new_cluster):
+    cluster = settled(prepare(new_cluster, region_count=3))
+    cluster.kill("virginia-a")
+    cluster.kill("edge-2")
+    cluster.wait(10)
+    cluster.start("edge-2")
+    cluster.wait(4)
+    cluster.output("drain", f"{NEAREST}@dublin", "--break-glass", "--reason", "a test")
+    cluster.until(lambda: all_name(cluster, "mumbai"), SPREAD_S)
+
+
 @long
 def test_a_monitor_in_its_site_does_not_outweigh_readers_at_the_standby(new_cluster):
     cluster = settled(prepare(new_cluster, edge_count=3, region_count=3))

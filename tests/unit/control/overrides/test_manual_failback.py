@@ -106,17 +106,18 @@ def test_the_view_from_a_partition_does_not_hold_the_standby_that_has_the_client
     """The other side's hold arrives with the link, and only then do the probes pass again."""
     serving = after_all_were_up()
     held = {"www": ("eu",)}
-    assert observe(serving, replace(status(us=DOWN), held=held), is_rejoining=True) == []
+    assert observe(serving, replace(status(us=DOWN), held=held), missed={"www@eu"}) == []
     assert (serving.by_service, serving.undecided) == ({"www": ("us",)}, {"www@us"})
-    assert observe(serving, replace(status(), held=held), 1.0, is_rejoining=True) == []
+    assert observe(serving, replace(status(), held=held), 1.0, missed={"www@eu"}) == []
     assert (serving.by_service, serving.undecided) == ({"www": ("us",)}, set())
 
 
-def test_a_standby_that_stays_down_after_a_partition_is_held():
-    serving = after_all_were_up()
+def test_a_standby_that_stays_down_after_a_partition_is_held_without_a_further_delay():
+    service = replace(WWW, failover_delay_s=60.0)
+    serving = after_all_were_up(service)
     seen = replace(status(us=DOWN), held={"www": ("eu",)})
     for now, targets in ((0.0, []), (RETURN_TOGETHER_S - 1, []), (RETURN_TOGETHER_S, ["www@us"])):
-        assert observe(serving, seen, now, is_rejoining=True) == targets
+        assert observe(serving, seen, now, service, missed={"www@eu"}) == targets
     assert serving.by_service == {"www": ("ap",)}
 
 
