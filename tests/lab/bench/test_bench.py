@@ -248,7 +248,8 @@ signal.signal(signal.SIGTERM, interrupted)
 signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background job starts with INT ignored
 with Processes(Path({folder!r})) as processes:
     print(processes.start("sleeper", ["sleep", "60"], core=0).pid, flush=True)
-    time.sleep(60)
+    for _ in range(600):  # a signal that comes just before a sleep is handled only after it
+        time.sleep(0.1)
 """
 
 
