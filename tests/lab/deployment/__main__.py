@@ -70,9 +70,9 @@ def parse_options() -> argparse.Namespace:
         "--small",
         type=int,
         nargs="?",
-        const=400,
+        const=480,
         metavar="MIB",
-        help="two hosts with one core, and this memory for programs (default: 400, as in a VM with 512 MB)",
+        help="two hosts with one core, and this memory for programs (default: 480)",
     )
     add("--short", action="store_true", help="for CI: plain processes, and one power-off")
     add(

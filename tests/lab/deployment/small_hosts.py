@@ -20,7 +20,7 @@ from tests.support.config.config_file import ConfigFile
 from tests.support.hosts.systemd_hosts import SystemdHosts
 
 REQUESTS_PER_S = 10  # from each site
-IN_PLACE_MIN_BYTES = 480 << 20  # with less, an upgrade stops the region, as production.md says
+IN_PLACE_MIN_BYTES = 640 << 20  # with less, an upgrade stops the region, as production.md says
 SAMPLE_INTERVAL_S = 0.05
 POLICIES = [{"geo": {"countries": {"BR": ["new-york"]}}}, "nearest"]
 
@@ -73,7 +73,7 @@ class SmallHosts(Routine):
                 super()._upgrade_hosts([host])
                 continue
             [site] = (site for site in self._deployment.sites if site.edge == host)
-            for command in commands("production.md", "Upgrading with 512 MB"):
+            for command in commands("production.md", "Upgrading with little memory"):
                 if "deploy/install" in command:
                     super()._upgrade_hosts([host])
                 else:
