@@ -144,8 +144,7 @@ class Subrequest(SideRequestOwner):
         # That is noted only now, because a request with a login isn't retried.
         if self._is_login:
             request.login_began()
-        if request.private is not None and request.pool and request.server and request.upstream:
-            request.private.add(request.pool, request.server, request.upstream)
+        request.reserve_connection()
         if head.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
             request.error_received(head)
         elif head.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):

@@ -392,6 +392,11 @@ class UpstreamRequest:
         if self.private is None:
             self.private = PrivateConnections()
 
+    def reserve_connection(self) -> None:
+        """After a login, keep the server connection for this client, out of the shared pool."""
+        if self.private is not None and self.pool and self.server and self.upstream:
+            self.private.add(self.pool, self.server, self.upstream)
+
     def check_recognized(self) -> None:
         """Note that the request is a health check, and close its connection after the response."""
         self.is_check = True
