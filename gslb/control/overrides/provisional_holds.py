@@ -18,7 +18,8 @@ and the state in this module isn't.
 
 Several services of a primary may have one database, as www and admin do. If one of them returned and
 the other didn't, both regions would go on taking writes. So each hold is judged by the clients and
-the writes of all services that this edge took from the same primary in the same loss.
+the writes of all services that this edge took from the same primary in the same loss, and these holds
+end alike: a confirmed one confirms the others, and none is withdrawn while another may be confirmed.
 """
 
 import math
@@ -31,7 +32,7 @@ from gslb.config.schema.region import BalancerSection
 from gslb.control.overrides.manual_failback import SAME_LOSS_MS
 from gslb.control.overrides.models import ServiceUse
 from gslb.health.overrides import Hold
-from gslb.model import Service
+from gslb.model import Service, service_key
 from gslb.model.identifiers import region_of_node
 
 # Once the sides meet, all nodes must report within this time, and the primary must be up.
@@ -68,6 +69,19 @@ class PrimaryLeft(NamedTuple):
     at_ms: int
 
 
+class HoldEvidence(NamedTuple):
+    """What an edge knows at one evaluation.
+
+    Attributes:
+        confirmed: Each `service@region` with a hold that applies to the whole cluster.
+        provisional: All provisional holds of this edge.
+    """
+
+    uses: Uses
+    confirmed: Collection[str]
+    provisional: Collection[ProvisionalHold]
+
+
 def moves_by(hold: Hold, serving: Mapping[str, Sequence[str]]) -> dict[str, PrimaryLeft]:
     """Return the moves of a new hold, given the regions that had each service's clients before."""
     target = hold.parsed_target
@@ -83,6 +97,7 @@ def moves_judged_with(
     services: Collection[Service],
     serving: Mapping[str, Sequence[str]],
     latest: Mapping[str, PrimaryLeft],
+    heard_ms: Mapping[str, int],
 ) -> dict[str, PrimaryLeft]:
     """Return the moves that decide on a new hold, or none if one of its services has no primary.
 
@@ -91,12 +106,18 @@ def moves_judged_with(
         services: All with a manual failback.
         serving: The regions that had the clients before the hold, by service.
         latest: The last move of each service. One with a shorter delay has left already.
+        heard_ms: When this edge last heard each region. A loss lasts at least as long as the
+            silence, although a service that is added meanwhile begins its delay only then.
     """
     own = [one.name for one in _services_of(hold, services)]
     if not own or any(len(serving.get(name, ())) != 1 for name in own):
         return {}
     began_ms = _lost_ms(hold, services) - SAME_LOSS_MS
-    recent = {name: move for name, move in latest.items() if move.at_ms > began_ms}
+    recent = {
+        name: move
+        for name, move in latest.items()
+        if move.at_ms > min(began_ms, heard_ms.get(move.primary, began_ms))
+    }
     moves = {name: recent.get(name) or PrimaryLeft(serving[name][0], hold.since_ms) for name in own}
     primaries = {move.primary for move in moves.values()}
     return moves | {name: move for name, move in recent.items() if move.primary in primaries}
@@ -178,14 +199,18 @@ class ProvisionalHold:
         moves = {one.name: moves[one.name] for one in services}
         return cls(hold, services, moves, nodes, apart, _lost_ms(hold, services), watch_s)
 
-    def judge(self, hold: Hold, uses: Uses, now: float, *, is_up: bool) -> HoldVerdict:
+    def judge(self, hold: Hold, evidence: HoldEvidence, now: float, *, is_up: bool) -> HoldVerdict:
         """Decide on the edge's present `hold` of the target, which `is_up` at this edge or not."""
+        uses = evidence.uses
         if hold != self.hold:
             return HoldVerdict(HoldStep.CONFIRM, "it has failed again")
         regions = {"", *(name for service in self.services for name in service.region_names)}
         self.nodes.update(node for node in uses if region_of_node(node) in regions)
         if objection := next(self._standby_objections(uses), ""):
             return HoldVerdict(HoldStep.CONFIRM, objection)
+        for service, move in self.moves.items():
+            if service_key(service, move.primary) in evidence.confirmed:
+                return HoldVerdict(HoldStep.CONFIRM, f"{service} stays away from {move.primary}")
         standby_nodes = {node for node, _ in self._standby_pairs()}
 
         if self._suspended_until is not None:
@@ -193,7 +218,8 @@ class ProvisionalHold:
                 self._decide_by = min(self._decide_by, now + MEETING_S)
                 return self._await(f"{min(unheard)} doesn't report", now)
             self._decide_by = math.inf
-            return HoldVerdict(HoldStep.WAIT if now < self._suspended_until else HoldStep.WITHDRAW)
+            is_watched = any(one.watches(self.moves, now) for one in evidence.provisional)
+            return HoldVerdict(HoldStep.WAIT if is_watched else HoldStep.WITHDRAW)
 
         if objection := next(self._primary_objections(uses), ""):
             return HoldVerdict(HoldStep.CONFIRM, objection)
@@ -207,6 +233,11 @@ class ProvisionalHold:
         self._decide_by = math.inf
         self._suspended_until = now + self.watch_s
         return HoldVerdict(HoldStep.SUSPEND)
+
+    def watches(self, services: Iterable[str], now: float) -> bool:
+        """Whether a write of one of these services at a standby would still confirm this hold."""
+        is_over = self._suspended_until is not None and now >= self._suspended_until
+        return not (is_over or self.moves.keys().isdisjoint(services))
 
     def _await(self, missing: str, now: float) -> HoldVerdict:
         return (

@@ -19,6 +19,7 @@ from tests.simulation.helpers import (
     SERVERS_LOST_S,
     SPREAD_S,
     configure,
+    reload,
     share_cookie_key,
     start,
     use_other_balancer,
@@ -363,6 +364,94 @@ def test_the_later_hold_of_the_whole_region_knows_the_primary_of_a_service_that_
             cluster.wait(1)
     hold_stays(cluster)
     assert regions_of_both(cluster) == {"virginia"}
+
+
+def with_checked_service(cluster, rise=2):
+    """With a large `rise`, the second service is up later than the first after a partition."""
+    check = {"type": "http", "path": "/other", "interval": "1s", "rise": rise}
+    return with_second_service(cluster, check=check)
+
+
+@long
+def test_a_hold_that_stays_for_a_reason_of_its_own_keeps_the_others(new_cluster):
+    cluster = settled(with_checked_service(prepare(new_cluster), rise=90))
+    with uplink_lost(cluster):
+        pass
+    use(cluster, 30)
+    assert cluster.logged("edge-2", "because it is still down")
+    assert regions_of_both(cluster) == {"virginia"}
+
+
+@long
+def test_so_does_one_that_a_second_partition_has_confirmed(new_cluster):
+    cluster = with_second_service(prepare(new_cluster), failover_delay="25s")
+    with uplink_lost(settled(cluster)):
+        use(cluster, 20)
+    clients_return(cluster)
+    cluster.wait(20)
+    with uplink_lost(cluster):
+        pass
+    hold_stays(cluster)
+    assert regions_of_both(cluster) == {"virginia"}
+
+
+@long
+def test_no_hold_is_withdrawn_while_a_late_write_can_confirm_another(new_cluster):
+    cluster = settled(with_checked_service(prepare(new_cluster), rise=30))
+    with uplink_lost(cluster):
+        pass
+    clients_return(cluster)
+    cluster.wait(WATCH_S + 2)
+    assert regions_of_both(cluster) == {"dublin"}
+    assert request(cluster, "virginia", "POST", Host=OTHER).body == b"virginia-web-1"
+    cluster.wait(10)
+    assert regions_of_both(cluster) == {"virginia"}
+
+
+def reload_all(cluster):
+    for node in cluster.nodes:
+        reload(cluster, on=node)
+
+
+@long
+def test_a_service_that_is_added_during_the_partition_ends_with_the_others(new_cluster):
+    cluster = settled(prepare(new_cluster))
+    with uplink_lost(cluster):
+        use(cluster, 30)
+        reload_all(with_second_service(cluster))
+        use(cluster, 20)
+    use(cluster, 30)
+    assert regions_of_both(cluster) == {"virginia"}
+
+
+@long
+def test_so_does_one_whose_delay_is_shortened_during_it(new_cluster):
+    cluster = with_second_service(prepare(new_cluster), failover_delay="5m")
+    with uplink_lost(settled(cluster), "dublin", writes_at=()):
+        assert request(cluster, "virginia", "POST").body == b"virginia-web-1"
+        use(cluster, 40, writes_at=())
+        cluster.file("gslb.yaml").update(f"services/{OTHER}", failover_delay=f"{DELAY_S}s")
+        reload_all(cluster)
+        for _ in range(15):
+            regions_of_both(cluster)
+            request(cluster, "dublin", "POST", Host=OTHER)
+            cluster.wait(1)
+    hold_stays(cluster)
+    assert regions_of_both(cluster) == {"virginia"}
+
+
+@long
+def test_the_hold_of_a_service_that_failed_before_the_partition_keeps_no_other(new_cluster):
+    cluster = settled(with_checked_service(prepare(new_cluster)))
+    cluster.servers["dublin-web-1"].statuses["/other"] = 503
+    cluster.until(lambda: cluster.resolve(OTHER, edge="edge-2") == ["virginia"], within_s=20)
+    cluster.wait(30)
+    with uplink_lost(cluster):
+        pass
+    clients_return(cluster)
+    cluster.wait(WATCH_S + 2)
+    assert all_name(cluster, "dublin")
+    assert cluster.resolve(OTHER) == ["virginia"]
 
 
 # Silence is no evidence
