@@ -451,7 +451,8 @@ def test_a_ticket_that_becomes_a_page_ends_only_with_the_page(new_cluster):
     history = cluster.output("history")
     assert re.findall(r"^  \S+ to (\S+) +(\w+)", history, re.MULTILINE) == [("now", "page")]
     assert re.search(r"(?s)ticket: pool web.*page: pool web", history)
-    assert "ended" not in history
+    assert "it has not ended yet" in history
+    assert history.count("ended") == 1  # no step says so
 
     cluster.servers["dublin-web-1"].error_share = 0
     cluster.wait(50)
