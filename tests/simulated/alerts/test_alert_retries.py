@@ -1,11 +1,14 @@
 """A receiver that fails for a while gets what it has missed soon after its return, and once."""
 
+import pytest
+
 from tests.simulation.cluster import address
 from tests.simulation.helpers import alert_at_once, start
 
 PATH = "/page"
 
 
+@pytest.mark.long
 def test_a_page_and_its_end_arrive_once_and_soon_after_short_faults(new_cluster):
     cluster = new_cluster(edge_count=2, servers_per_region=1)
     receiver = {"webhook": f"http://{address('virginia-web-1')}{PATH}", "level": "page"}

@@ -1,5 +1,7 @@
 """All nodes know each alert, but only one sends it. Another one takes over if that node dies."""
 
+import pytest
+
 from tests.support.tls.certificates import Authority
 
 
@@ -55,6 +57,7 @@ def test_an_expiring_certificate_that_all_nodes_see_is_sent_once(new_cluster, tm
         assert "certificate_renewal" in [rule for rule, _ in cluster.alerts(node)]
 
 
+@pytest.mark.long
 def test_the_end_of_an_outage_of_redis_is_sent_soon_although_its_sender_has_died(new_cluster):
     """Without Redis, each node waits ten minutes longer than the previous one."""
     cluster = new_cluster(servers_per_region=1)

@@ -120,6 +120,7 @@ def test_a_joining_region_with_few_clients_must_not_deny_them(new_cluster, optio
     assert findings(result) == [f"more-errors/{NEAREST}"]
 
 
+@pytest.mark.long
 def test_requests_still_wait_for_a_leader_during_an_unrelated_trial(new_cluster):
     cluster = restartable(new_cluster)
     for region in cluster.topology.regions:

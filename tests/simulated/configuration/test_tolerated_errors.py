@@ -2,6 +2,8 @@
 
 from unittest.mock import patch
 
+import pytest
+
 from tests.simulation.bundles import (
     apply_command,
     config_directory,
@@ -60,6 +62,7 @@ def test_nodes_start_and_reload_with_the_error_and_report_it(new_cluster):
     cluster.until(lambda: not cluster.problems(), within_s=30)
 
 
+@pytest.mark.long
 def test_an_apply_is_refused_but_a_rollback_and_a_catch_up_are_not(new_cluster):
     cluster = new_small_cluster(new_cluster)
     use_bundles(cluster)

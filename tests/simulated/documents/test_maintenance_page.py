@@ -22,6 +22,7 @@ def assert_nobody_moves_or_is_paged(cluster, status, duration_s):
     assert [alert for alert in cluster.trace.notifications if alert.level == "page"] == []
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_a_maintenance_page_moves_no_clients_and_pages_nobody(new_cluster):
     cluster = prepare(new_cluster)

@@ -90,6 +90,7 @@ def test_the_last_region_that_serves_its_requests_is_not_taken_out(new_cluster):
     assert (exit_code, WARNING in output) == (0, True), output
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "error_share"),
     [
@@ -118,6 +119,7 @@ def test_the_refusal_lasts_as_long_as_the_outage(new_cluster, options, error_sha
     assert (exit_code, "warning" in output) == (0, False), output
 
 
+@pytest.mark.long
 def test_the_early_refusal_holds_between_the_bursts_of_a_quiet_service(new_cluster):
     cluster = serve(new_cluster, homes=["dublin"], spillover="off", outage={"for": "1m"})
     offices = (
@@ -133,6 +135,7 @@ def test_the_early_refusal_holds_between_the_bursts_of_a_quiet_service(new_clust
         assert not may_drain(cluster)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("spillover", ["outage", "off"])
 def test_the_refusal_does_not_wait_for_the_duration_of_an_outage(new_cluster, spillover):
     cluster = serve(new_cluster, spillover=spillover, outage={"for": "30s"})
@@ -152,6 +155,7 @@ def test_the_errors_of_a_restart_refuse_a_drain_only_briefly(new_cluster):
     assert may_drain(cluster)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("networks", "error_share"), [(10, 0.05), (3, 1)], ids=["everyday errors", "strangers"]
 )
@@ -181,6 +185,7 @@ def test_the_pool_of_a_single_path_may_be_drained(new_cluster):
     assert run(cluster, "drain dublin/web/dublin-web-?")[0] == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", ["drain", "override force down", "kill", "maintenance"])
 def test_the_last_usable_server_is_kept_like_its_pool(new_cluster, first):
     cluster = serve(new_cluster)
@@ -207,6 +212,7 @@ def test_the_last_usable_server_is_kept_like_its_pool(new_cluster, first):
         assert run(cluster, command)[0] == 0, command
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wait", ["", "--wait 1m"])
 def test_rolling_deployments_go_on_in_both_regions_during_an_outage(new_cluster, wait):
     cluster = serve(new_cluster)
@@ -222,6 +228,7 @@ def test_rolling_deployments_go_on_in_both_regions_during_an_outage(new_cluster,
     assert clock.elapsed_s - began_s < 1, "the servers of the failing region are taken out at once"
 
 
+@pytest.mark.long
 def test_a_server_that_was_added_at_run_time_counts_as_usable(new_cluster):
     cluster = serve(new_cluster)
     add = f"servers add web --id extra --host {address('dublin-web-1')} --port {HTTP_PORT}"
@@ -272,6 +279,7 @@ def test_a_failing_region_may_be_taken_out_although_the_other_one_fails_too(new_
     assert (exit_code, WARNING in output) == (0, True), output
 
 
+@pytest.mark.long
 def test_previews_and_commands_name_a_failing_region_if_another_one_remains(new_cluster):
     cluster = serve(new_cluster, region_count=3)
     fail(cluster, "virginia")
@@ -286,6 +294,7 @@ def test_previews_and_commands_name_a_failing_region_if_another_one_remains(new_
     assert "warning" not in run(cluster, "undrain dublin")[1]
 
 
+@pytest.mark.long
 def test_the_status_counts_no_clients_as_moved_to_a_region_without_room(new_cluster):
     cluster = serve(new_cluster)
     fail(cluster, "virginia")
@@ -297,6 +306,7 @@ def test_the_status_counts_no_clients_as_moved_to_a_region_without_room(new_clus
     assert int(re.search(r"(\d+)\s% errors seen by clients", headline)[1]) > 70, headline
 
 
+@pytest.mark.long
 def test_an_isolated_edge_drains_and_says_what_it_could_not_check(new_cluster):
     cluster = serve(new_cluster)
     fail(cluster, "virginia")
@@ -308,6 +318,7 @@ def test_an_isolated_edge_drains_and_says_what_it_could_not_check(new_cluster):
     assert "Not checked: whether requests succeed in virginia" in output
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", TAKE_OUT_DUBLIN)
 def test_the_page_during_a_drain_has_the_command_that_ends_it(new_cluster, command):
     cluster = serve(new_cluster)
@@ -327,6 +338,7 @@ def test_the_page_during_a_drain_has_the_command_that_ends_it(new_cluster, comma
     assert failures_in(cluster, 10) < 0.1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("region_count", [2, 3])
 def test_without_spillover_the_page_also_has_the_command_that_moves_the_clients(
     new_cluster, region_count
@@ -343,6 +355,7 @@ def test_without_spillover_the_page_also_has_the_command_that_moves_the_clients(
     assert failures_in(cluster, 10) < 0.1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "service",
     [
@@ -385,6 +398,7 @@ def test_the_clients_of_a_region_that_has_never_worked_are_no_scanners(
     assert not may_drain(cluster)
 
 
+@pytest.mark.long
 def test_a_few_offices_still_count_after_a_restart_in_the_outage(new_cluster):
     cluster = serve(new_cluster, networks=3, outage={"min_networks": 2}, spillover="off")
     fail(cluster, "virginia")
@@ -394,6 +408,7 @@ def test_a_few_offices_still_count_after_a_restart_in_the_outage(new_cluster):
     assert not may_drain(cluster)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["servers", "requests"])
 def test_explain_on_the_host_of_a_broken_region_does_not_call_it_healthy(new_cluster, fault):
     cluster = serve(new_cluster)
@@ -417,6 +432,7 @@ def test_a_node_without_servers_refuses_a_drain_only_if_it_is_alone(new_cluster,
     assert (exit_code == 0) == (nodes == 2)
 
 
+@pytest.mark.long
 def test_a_region_without_requests_since_its_drain_is_not_taken_to_work(new_cluster):
     cluster = serve(new_cluster)
     fail(cluster, "virginia")

@@ -148,6 +148,7 @@ def test_undo_obeys_the_safety_rules(cluster):
         change(cluster, target="dublin", action="auto", undo=forced["change_id"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("action", ["drain", "up"])
 def test_undo_does_not_end_a_hold_for_manual_failback(new_cluster, action):
     service = {"steering": ["failover"], "failback": "manual", "failover_delay": "5s"}

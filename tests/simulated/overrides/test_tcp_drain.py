@@ -31,6 +31,7 @@ def connect(cluster, pool="queue", source=RECEIVER):
     return hold_connection(cluster, source, "dublin-a", PORTS[pool])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("on", ["edge-1", "dublin-a"])
 def test_a_drain_waits_for_clients_and_leaves_the_application_connected(new_cluster, on):
     cluster = run(new_cluster)
@@ -73,6 +74,7 @@ def test_clients_stay_while_no_other_region_is_up(new_cluster):
     assert not closed.is_set()
 
 
+@pytest.mark.long
 def test_clients_leave_a_region_that_is_held_for_manual_failback(new_cluster):
     cluster = run(new_cluster, failback="manual")
     cluster.wait(15)

@@ -184,6 +184,7 @@ def test_the_loss_of_one_of_its_pools_pages_with_the_command_that_moves_a_servic
     assert [post(cluster, path=path)() for path in ("/", "/api")] == ["virginia-web-1"] * 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("other_routes", "pages"),
     [([], set()), ([{"match": {"host": "other.example.org"}, "pool": "other"}], {"servers_down"})],

@@ -98,6 +98,7 @@ def test_an_edge_that_has_never_reached_the_primary_pages_and_waits_for_a_drain(
     cluster.until(lambda: cluster.resolve(edge="edge-2") == ["virginia"], within_s=2)
 
 
+@pytest.mark.long
 def test_an_edge_that_restarts_after_it_has_seen_the_loss_fails_over_by_itself(new_cluster):
     cluster = prepare(new_cluster, failback="manual")
     start(cluster)
@@ -197,6 +198,7 @@ def test_a_zone_transfer_that_names_the_standby_keeps_the_hold(new_cluster):
 # Delayed failback
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("service", [DELAYED, DELAYED | CHECK], ids=["region", "check"])
 @pytest.mark.parametrize("has_run_before", [False, True], ids=["new", "rebooted"])
 def test_a_region_that_an_edge_reaches_late_has_not_recovered(new_cluster, service, has_run_before):

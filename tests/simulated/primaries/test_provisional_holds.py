@@ -554,6 +554,7 @@ def test_if_the_primary_site_loses_its_uplink_the_hold_stays(new_cluster, writes
     assert (BOTH_SERVED.lower() in pages(cluster)) is ("dublin" in writes_at)
 
 
+@long
 def test_a_drain_just_after_a_node_has_started_does_not_wait_for_a_dead_standby(new_cluster):
     cluster = settled(prepare(new_cluster, region_count=3))
     cluster.kill("virginia-a")

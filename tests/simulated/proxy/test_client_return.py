@@ -56,6 +56,7 @@ def drain(cluster, region="dublin"):
     cluster.wait(2)
 
 
+@pytest.mark.long
 def test_clients_return_one_after_another_once_the_ttl_has_passed(new_cluster):
     cluster = started(new_cluster)
     drain(cluster)

@@ -80,6 +80,7 @@ def test_a_steady_load_keeps_all_its_connections(new_cluster):
     assert len(server.accepted) == CONNECTIONS_MAX
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("connections", "kept"), [({}, 1), ({"idle": 8}, 8)], ids=str)
 def test_after_a_peak_one_connection_stays_unless_idle_is_set(new_cluster, connections, kept):
     cluster, server = running(new_cluster, health="none", connections=connections)

@@ -68,6 +68,7 @@ def test_a_lost_sign_on_pool_fails_over_pages_and_admits_nobody(new_cluster, in_
     cluster.until(lambda: serving_region(cluster, "dublin") == "dublin", within_s=30)
 
 
+@pytest.mark.long
 def test_a_sign_on_pool_that_only_fails_its_requests_moves_the_clients(new_cluster):
     cluster = with_sign_on(new_cluster)
     locate_crowds(cluster)

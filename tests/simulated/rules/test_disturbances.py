@@ -37,6 +37,7 @@ def test_a_write_is_sent_unless_its_client_has_given_up(new_cluster):
     assert violations(*played(new_cluster, "restart:4:patience_s=3:uploads")) == []
 
 
+@pytest.mark.long
 def test_a_drain_during_the_failover_delay_leaves_no_writes_at_the_primary(new_cluster):
     assert violations(*played(new_cluster, "restart:9:event=drain:event_s=5:manual:sticky")) == []
 
@@ -70,6 +71,7 @@ def test_a_short_fault_moves_and_pages_nobody_unless_a_loss_follows(new_cluster,
     assert violations(*played(new_cluster, name)) == []
 
 
+@pytest.mark.long
 def test_requests_wait_for_a_restart_behind_a_proxy_that_closes_connections(new_cluster):
     scenario, trace = played(new_cluster, "close:4")
     assert violations(scenario, trace) == []

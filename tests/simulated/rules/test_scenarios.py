@@ -179,6 +179,7 @@ def test_a_region_keeps_its_clients_while_a_balancer_drops_a_dead_node(new_clust
     assert regions_of_berlin(trace) == regions_of_berlin(trace, MANUAL) == ["dublin"]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_a_region_without_servers_is_preferred_to_one_that_is_drained_and_off(new_cluster):
     drained = Step(Action.DRAIN, "dublin", at_s=20, for_s=45)

@@ -420,6 +420,7 @@ def test_the_only_client_of_a_standby_cannot_keep_others_from_moving_there(new_c
     assert error_rate([each for each in after(cluster, MOVE_S) if each.is_measured]) < 0.1
 
 
+@pytest.mark.long
 def test_responses_that_break_off_are_errors(new_cluster):
     def break_off(head, transport):
         length = 0 if "/health" in head else 100

@@ -57,6 +57,7 @@ def test_a_withheld_rate_does_not_keep_a_region_at_its_capacity(new_cluster, mon
     assert moved_share(requests_after(cluster, 100, for_s=10)) < 0.3
 
 
+@pytest.mark.long
 def test_an_idle_standby_does_not_keep_clients_in_a_failing_region(new_cluster):
     cluster = with_two_nodes(new_cluster, in_dns="a", region_failover="refuse")
     cluster.servers["dublin-web-1"].status = 500

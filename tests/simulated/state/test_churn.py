@@ -378,6 +378,7 @@ def state_files(directory):
             yield f"the file {path.name}", content
 
 
+@pytest.mark.long
 def test_only_a_planted_leak_outlives_its_owner(new_cluster, tmp_path, monkeypatch):
     monkeypatch.setattr(telemetry, "LEFT_MAX", LEFT_MAX)
     churn = Churn(new_cluster, tmp_path)

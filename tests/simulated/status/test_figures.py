@@ -71,6 +71,7 @@ def test_the_figures_of_a_failing_region_are_true_and_false_ones_are_found(new_c
     )
 
 
+@pytest.mark.long
 def test_forwarded_requests_follow_the_failed_ones(new_cluster):
     trace = played(new_cluster, "errors:inf:spillover=off:event=force-down:event_s=20").trace
     text = f"{NEAREST} in dublin: {NO_REQUEST_SINCE}"
@@ -78,6 +79,7 @@ def test_forwarded_requests_follow_the_failed_ones(new_cluster):
     assert "although some have succeeded" in false
 
 
+@pytest.mark.long
 def test_a_dead_region_that_is_shown_as_up_is_found(new_cluster):
     trace = played(new_cluster, "crash:inf:manual").trace
     assert "dublin is up, although" in violations_with(trace, in_dublin(condition=lambda _: "up"))
@@ -85,6 +87,7 @@ def test_a_dead_region_that_is_shown_as_up_is_found(new_cluster):
     assert "are dead" in violations_with(trace, lambda one: replace(one, nodes=all_report))
 
 
+@pytest.mark.long
 def test_servers_that_answer_with_500_are_not_said_to_give_no_response(new_cluster):
     cluster = played(new_cluster, "errors:inf:check=shallow:spillover=always")
     [server] = cluster.api("/cluster/servers", search="dublin")["servers"]

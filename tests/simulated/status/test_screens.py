@@ -188,6 +188,7 @@ def test_all_screens_count_forwarded_requests_for_the_errors_seen_by_clients(new
     assert service.error_rate == pytest.approx(status.totals.error_rate, abs=0.001)
 
 
+@pytest.mark.long
 def test_the_errors_of_a_scanner_fail_the_status_only_if_others_have_errors_too(new_cluster):
     cluster = with_clients(new_cluster)
     start_crowds(cluster, Crowd("dublin", 5, from_s=0, networks=2, paths=(BROKEN_PATH,)))

@@ -145,6 +145,7 @@ def test_a_problem_ends_in_the_history_before_its_alert_is_resolved(new_cluster)
     assert cluster.alerts()["config_refused", "configuration"] == "ending"
 
 
+@pytest.mark.long
 def test_the_loss_and_the_return_of_a_region_are_told_once(new_cluster, tmp_path):
     cluster = new_cluster(edge_count=2, servers_per_region=1)
     use_geo_database(cluster, tmp_path / "geo.mmdb", {"0.0.0.0/0": "US", "141.0.0.0/8": "DE"})
