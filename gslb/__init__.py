@@ -2,7 +2,7 @@
 
 import os
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 # Otherwise pydantic reads the entry points of all installed packages, and a single damaged one stops
 # every node and command. It has no other switch for this.

@@ -52,7 +52,7 @@ each_version = pytest.mark.parametrize("version", VERSIONS)
 
 
 def test_no_recording_has_changed():
-    assert "0.3.0" in VERSIONS
+    assert {"0.3.0", "0.4.0"} <= set(VERSIONS)
     assert changed_files() == [], "restore these files, and run `make recording` for a new format"
 
 

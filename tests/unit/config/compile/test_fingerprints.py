@@ -115,7 +115,12 @@ def test_fingerprints_change_only_with_the_version(tmp_path):
             "configuration": "074bbea9058e",
             "region east": "224ffed82f01",
             "region west": "4ee5e3fe45b1",
-        }
+        },
+        "0.4.0": {
+            "configuration": "cc6f654a369f",
+            "region east": "224ffed82f01",
+            "region west": "95edba4c9d80",
+        },
     }
     current = fingerprints(loaded(tmp_path), edge=True)
     assert current == released.get(__version__, current)
