@@ -45,6 +45,7 @@ class ConfigProblem:
         path: The dotted key, such as ``edge.dns.listen[0]``.
         message: What is wrong.
         remedy: How to fix it.
+        remedy_version: The first version of gslb that accepts the remedy, if that needs a new key.
     """
 
     file: str
@@ -52,6 +53,7 @@ class ConfigProblem:
     path: str
     message: str
     remedy: str = ""
+    remedy_version: str = ""
 
     def __str__(self) -> str:
         """Format the problem as ``file:line: path: message (remedy)``."""

@@ -1,7 +1,7 @@
 """The responses of the endpoints that belong to no feature, and the response for all errors."""
 
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from typing import Annotated, Self
 
 from gslb.errors import ConfigProblem
@@ -22,7 +22,14 @@ class ConfigProblemDetail:
 
     @classmethod
     def from_problem(cls, problem: ConfigProblem) -> Self:
-        return cls(**asdict(problem), text=str(problem))
+        return cls(
+            file=problem.file,
+            line=problem.line,
+            path=problem.path,
+            message=problem.message,
+            remedy=problem.remedy,
+            text=str(problem),
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ from gslb.admin.access_file import ACCESS_FILE
 from gslb.admin.reload_responses import ReloadPreview, ReloadResult
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
 from gslb.cli.cluster import find_access, host_urls, node_urls
-from gslb.cli.older_nodes import unchecked_findings, upgrade_advice
+from gslb.cli.older_nodes import postponed_errors, unchecked_findings, upgrade_advice
 from gslb.cli.options import (
     DIRECTORY,
     accept_findings_option,
@@ -53,7 +53,7 @@ from gslb.control.rollout.bundles.models import BundlePreview
 from gslb.control.rollout.commit import Commit, NodeProgress, Standing, Urgency, next_serial
 from gslb.control.rollout.models import CandidateState, RegionChanges, RolloutOverview
 from gslb.control.rollout.transitions import TRIAL_DEADLINE_S
-from gslb.errors import ConfigError, GslbError, InvalidBundle
+from gslb.errors import ConfigError, ConfigProblem, GslbError, InvalidBundle
 from gslb.model.findings import ConfigFinding, accept_option, parse_names, unaccepted
 from gslb.model.identifiers import NodeId, is_region_node
 from gslb.tools.init.host_folders import load_without_secrets
@@ -534,8 +534,7 @@ def _new_holds(before: Sequence[RolloutOverview], after: Sequence[RolloutOvervie
 def _apply(session: RolloutSession, options: _Options) -> str:
     """Carry out ``gslb apply``, and return the summary of a success."""
     texts = ConfigTexts(options.directory)
-    # A recovery revokes stolen keys, which must not wait for other corrections.
-    config = load_without_secrets(texts, strict=options.urgency is not Urgency.RECOVERY)
+    config, errors = _load(texts, options)
     if not options.is_in_folder and not has_public_keys(options.directory):
         raise GslbError(
             f"there is no deploy key {options.key_path}. If the cluster has none, copy the files "
@@ -545,6 +544,8 @@ def _apply(session: RolloutSession, options: _Options) -> str:
     digest = digest_of(packed)
     key = DeployKey.read(options.key_path)
     _connect(session, options, _keyless(config))
+    for warning in postponed_errors(errors, session.older_nodes()) if errors else ():
+        session.say(warning)
     if config.edges and any(view.node in config.edges for view in session.views):
         session.leave_out([view.node for view in session.views if view.node not in config.edges])
 
@@ -581,6 +582,17 @@ def _apply(session: RolloutSession, options: _Options) -> str:
     return _commit(
         session, options, config, manifest=manifest, previews=previews, key=key, packed=packed
     )
+
+
+def _load(texts: ConfigTexts, options: _Options) -> tuple[Config, Sequence[ConfigProblem]]:
+    """Return the configuration, and the errors that count only if all nodes know their remedy."""
+    try:
+        # A recovery revokes stolen keys, which must not wait for other corrections.
+        return load_without_secrets(texts, strict=options.urgency is not Urgency.RECOVERY), ()
+    except ConfigError as error:
+        if not all(problem.remedy_version for problem in error.problems):
+            raise
+        return load_without_secrets(texts), error.problems
 
 
 def _all_use(session: RolloutSession, confirmed: Manifest, sites: Collection[str]) -> bool:

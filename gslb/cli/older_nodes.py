@@ -1,16 +1,18 @@
 """Finds the nodes that run an older version than ``gslb apply``, and may not know its settings.
 
 Each node validates a revision itself, and refuses every key or value that it doesn't know. So no
-list of new settings is needed. What is left for the command is to explain such a refusal, and to
-stop if an older node won't see the revision until it is confirmed.
+list of new settings is needed. What is left for the command is to explain such a refusal, to stop
+if an older node won't see the revision until it is confirmed, and to demand no remedy that such a
+node would refuse.
 """
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from gslb import __version__
 from gslb.common.text import some_names
+from gslb.errors import ConfigError, ConfigProblem
 from gslb.model.findings import ConfigFinding
 
 
@@ -53,6 +55,18 @@ def upgrade_advice(refusing: Collection[str], older: Mapping[str, str]) -> str:
         f"The files are valid for gslb {__version__}, but may have settings that are too new for "
         f"{some_names(names)}. Upgrade all nodes before you use new settings."
     )
+
+
+def postponed_errors(problems: Sequence[ConfigProblem], older: Mapping[str, str]) -> list[str]:
+    """Return a warning for each error that can't be corrected yet: older nodes refuse its remedy.
+
+    Raises:
+        ConfigError: With the other errors.
+    """
+    oldest = min(map(_release, older.values()), default=_release(__version__))
+    if due := [one for one in problems if _release(one.remedy_version) <= oldest]:
+        raise ConfigError(due)
+    return [f"warning: {one}. This is an error once all nodes are upgraded" for one in problems]
 
 
 def unchecked_findings(

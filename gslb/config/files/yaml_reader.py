@@ -9,7 +9,7 @@ multiply the size of a file.
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, NamedTuple
 
@@ -121,15 +121,25 @@ class Document:
             self.add(line or self.line(*path), message, remedy, path)
 
     def tolerate(
-        self, path: tuple[str | int, ...], message: str, remedy: str, line: int = 0
+        self,
+        path: tuple[str | int, ...],
+        message: str,
+        remedy: str,
+        line: int = 0,
+        *,
+        remedy_version: str = "",
     ) -> None:
         """Like `add_at`, for an error in something that a released version has accepted.
 
         It stops only a strict `load`. Otherwise an upgrade could keep a node from starting, or from
         going back. So the value must go on working as it did, and the node reports a problem.
+
+        If the remedy needs a new key, `remedy_version` is the version that has introduced it. Older
+        nodes would refuse that key, so the error doesn't stop `gslb apply` while one of them runs.
         """
         if not self._touches_invalid(path):
-            self._append(self.tolerated, line or self.line(*path), message, remedy, path)
+            line = line or self.line(*path)
+            self._append(self.tolerated, line, message, remedy, path, remedy_version)
 
     def _append(
         self,
@@ -138,6 +148,7 @@ class Document:
         message: str,
         remedy: Remedy,
         path: tuple[str | int, ...],
+        remedy_version: str = "",
     ) -> None:
         if len(problems) < PROBLEMS_MAX:
             remedy = remedy() if callable(remedy) else remedy
@@ -145,10 +156,14 @@ class Document:
             message, remedy = _without_credentials(message), _without_credentials(remedy)
             if len(message) > MESSAGE_MAX:
                 message = f"{message[: MESSAGE_MAX // 2]}…{message[-MESSAGE_MAX // 2 :]}"
-            problems.append(ConfigProblem(self.file, line, dotted(path), message, remedy))
+            key = dotted(path)
+            problems.append(ConfigProblem(self.file, line, key, message, remedy, remedy_version))
         elif len(problems) == PROBLEMS_MAX:
             message = f"there are more than {PROBLEMS_MAX} errors in this file"
-            problems.append(ConfigProblem(self.file, 0, "", message, "correct these first"))
+            remedy = "correct these first"
+            problems.append(ConfigProblem(self.file, 0, "", message, remedy, remedy_version))
+        elif not remedy_version:  # the last problem stands for this one, too
+            problems[-1] = replace(problems[-1], remedy_version="")
 
     def _touches_invalid(self, path: tuple[str | int, ...]) -> bool:
         is_below_invalid = any(path[: len(invalid)] == invalid for invalid in self.invalid_paths)
