@@ -32,9 +32,10 @@ DASHBOARD_PREFIX = "/page/"
 OPEN_PATHS = frozenset({"/healthz", "/readyz", "/version"})
 METRICS = "/metrics"
 CONFIG = "/config"
+REVISION = "/revision"
 SERVER_WAIT = "/server-wait"
 # A configured header or command may hold a token, and each wait takes one of a region's few slots.
-PRIVILEGED_READS = frozenset({CONFIG, SERVER_WAIT})
+PRIVILEGED_READS = frozenset({CONFIG, REVISION, SERVER_WAIT})
 STREAM = "/stream"  # lasts as long as a dashboard is open
 READING = frozenset({"GET", "HEAD"})  # the methods that change nothing
 

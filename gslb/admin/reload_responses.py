@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Annotated
 
+from gslb.common.remarks import Remark
 from gslb.model.keys import doc
 
 
@@ -25,6 +26,8 @@ class ReloadPreview:
     allowed: Annotated[bool, doc("whether the node would accept it, subject to its trial")]
     problems: Annotated[Sequence[str], doc("the reasons if it isn't allowed")] = ()
     changes: Annotated[Sequence[str], doc("the changes for clients, as in `gslb plan`")] = ()
+    effects: Annotated[Sequence[Remark] | None, doc("for a rollback, these by subject")] = None
+    settings: Annotated[Sequence[str], doc("for a rollback, the keys whose values change")] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -98,6 +98,14 @@ class AcceptQuery(NodeCommandQuery):
     accept: Annotated[str, doc("the names of the findings to accept, separated by commas")] = ""
 
 
+class RevisionQuery(StrictModel):
+    """The parameters of `GET /revision`."""
+
+    which: Annotated[
+        Literal["active", "rollback"], doc("the revision in use, or that after a rollback")
+    ] = "active"
+
+
 class ReloadQuery(AcceptQuery):
     """The parameters of `POST /reload`."""
 

@@ -17,6 +17,7 @@ from gslb.admin.access_file import ACCESS_FILE
 from gslb.admin.reload_responses import ReloadPreview, ReloadResult
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
 from gslb.cli.cluster import find_access, host_urls, node_urls
+from gslb.cli.node_files import deploy_key_path, files_by_key, files_on_host
 from gslb.cli.older_nodes import postponed_errors, unchecked_findings, upgrade_advice
 from gslb.cli.options import (
     DIRECTORY,
@@ -25,8 +26,10 @@ from gslb.cli.options import (
     json_option,
     together,
 )
+from gslb.cli.preview import Files, Preview, from_node
 from gslb.cli.reload import wait_for_trial
 from gslb.cli.rollout import Ended, RolloutSession, problems_of
+from gslb.common.remarks import as_remarks
 from gslb.config.files.bundle import (
     OWN_FILES,
     Manifest,
@@ -40,7 +43,6 @@ from gslb.config.files.bundle_texts import packed_for_bundle
 from gslb.config.files.credentials import LOCKOUT
 from gslb.config.files.deploy_keys import (
     KEY_VARIABLE,
-    PRIVATE_FILE,
     PUBLIC_FILE,
     DeployKey,
     has_public_keys,
@@ -59,7 +61,6 @@ from gslb.model.identifiers import NodeId, is_region_node
 from gslb.tools.init.host_folders import load_without_secrets
 
 ACCEPTED_MAX = 8000  # characters; a manifest also needs room for the names of the nodes
-NO_IMPACT = "no client moves, and every name keeps its answers"
 DRY_RUN = "Nothing was changed: this is a dry run."
 
 _cluster_options = together(
@@ -97,7 +98,7 @@ class _Options:
 
     @property
     def key_path(self) -> Path:
-        return Path(os.environ.get(KEY_VARIABLE) or self.directory.resolve().parent / PRIVATE_FILE)
+        return deploy_key_path(self.directory)
 
     @property
     def is_in_folder(self) -> bool:
@@ -302,30 +303,42 @@ def _first_preview(session: RolloutSession, urls: Sequence[str], bundle: bytes) 
     return session.preview(urls[-1], bundle)
 
 
+def _compare(
+    session: RolloutSession, previews: Sequence[BundlePreview], new: Files, key: DeployKey
+) -> Preview:
+    """Combine the previews of the edges with a comparison of the files."""
+    notes = (note for one in previews for note in from_node(one.new_notes, one.notes))
+    # Each edge has its own sample of clients.
+    effects = from_node(previews[0].effects, previews[0].changes)
+    preview = Preview(effects=effects, notes=as_remarks(notes))
+    # Prefer an edge that hasn't missed a revision.
+    url, view = max(session.overviews.items(), key=lambda item: item[1].own.newest)
+    try:
+        old = files_by_key(session.url(url), view, key, new.texts.directory)
+    except GslbError as error:  # this must not stop a rollback
+        return replace(preview, uncompared=f"{error}. Use `gslb plan --against FOLDER`")
+    return preview.with_files(old, new)
+
+
 def _show_plan(
     session: RolloutSession,
     manifest: Manifest,
     previews: Sequence[BundlePreview],
+    change: Preview,
     own_findings: Sequence[ConfigFinding],
 ) -> None:
     """Print the changes, and end the command if they have findings."""
     result = session.result
     result.replaces = manifest.parent
     result.settings = list(dict.fromkeys(key for preview in previews for key in preview.settings))
-    result.changes = previews[0].changes  # each node has its own sample of clients
-    session.say(f"Compared with {_version_name(manifest.parent)}:")
-    for line in [f"changed: {key}" for key in result.settings] or ["no setting has changed"]:
-        session.say(f"  {line}")
-    for name in _revoked(previews):
-        session.say(f"  revokes: {name}")
-    for line in result.changes or [NO_IMPACT]:
-        session.say(f"  {line}")
-    result.notes = list(dict.fromkeys(note for preview in previews for note in preview.notes))
-    for note in result.notes:
-        session.say(f"  note: {note}")
+    session.show(
+        f"Compared with {_version_name(manifest.parent)}:",
+        change.with_keys(result.settings),
+        [f"revokes: {name}" for name in _revoked(previews)],
+    )
 
     # Edges have different clients, so their figures for the same finding differ.
-    findings = unaccepted(own_findings, manifest.accepted)
+    findings = unaccepted([*own_findings, *change.findings], manifest.accepted)
     for preview in previews:
         known = {finding.name for finding in findings}
         findings += [finding for finding in preview.findings if finding.name not in known]
@@ -379,7 +392,7 @@ def _advice(findings: Sequence[ConfigFinding], manifest: Manifest) -> str:
 def _commit(
     session: RolloutSession,
     options: _Options,
-    config: Config,
+    new: Files,
     *,
     manifest: Manifest,
     previews: Sequence[BundlePreview],
@@ -387,7 +400,9 @@ def _commit(
     packed: str = "",
 ) -> str:
     """Show the plan, carry it out, and return the summary of a success."""
-    _show_plan(session, manifest, previews, _version_findings(session, config, options))
+    config = new.config
+    change = _compare(session, previews, new, key)
+    _show_plan(session, manifest, previews, change, _version_findings(session, config, options))
     if options.dry_run:
         return DRY_RUN
     verb = "Roll back" if manifest.is_rollback else "Apply this to"
@@ -579,8 +594,9 @@ def _apply(session: RolloutSession, options: _Options) -> str:
         previous_digest=None if options.urgency is Urgency.RECOVERY else previous_digest,
     )
     previews = _previews(session, manifest, key, packed)
+    new = Files(texts, config)
     return _commit(
-        session, options, config, manifest=manifest, previews=previews, key=key, packed=packed
+        session, options, new, manifest=manifest, previews=previews, key=key, packed=packed
     )
 
 
@@ -652,10 +668,9 @@ def _roll_back(session: RolloutSession, options: _Options) -> str:
         previous_digest=previous_digest,
     )
     previews = _previews(session, manifest, key)
-    config = load_without_secrets(
-        ConfigTexts(options.directory, Revision(packed=previews[0].packed).unpack())
-    )
-    summary = _commit(session, options, config, manifest=manifest, previews=previews, key=key)
+    texts = ConfigTexts(options.directory, Revision(packed=previews[0].packed).unpack())
+    new = Files(texts, load_without_secrets(texts))
+    summary = _commit(session, options, new, manifest=manifest, previews=previews, key=key)
     return summary if options.dry_run else f"{summary} Undo the change in your files, too."
 
 
@@ -672,8 +687,14 @@ def _roll_back_host(session: RolloutSession, options: _Options) -> str:
         )
         if not preview.allowed:
             raise GslbError("\n  ".join([f"{name}: nothing was changed:", *preview.problems]))
-        session.result.changes = preview.changes
-        session.say("\n  ".join([f"{name}:", *(preview.changes or [NO_IMPACT])]))
+        change = Preview(effects=from_node(preview.effects, preview.changes))
+        try:
+            old = files_on_host(url, "active", options.directory)
+            change = change.with_files(old, files_on_host(url, "rollback", options.directory))
+        except GslbError as error:  # this must not stop a rollback
+            change = replace(change, uncompared=str(error))
+        session.result.settings = list(dict.fromkeys([*session.result.settings, *preview.settings]))
+        session.show(f"{name}:", change.with_keys(preview.settings))
     if options.dry_run:
         return DRY_RUN
     session.confirm("Roll back?", yes=options.yes)

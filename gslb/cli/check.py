@@ -2,6 +2,7 @@
 
 import os
 import time
+from functools import partial
 from pathlib import Path
 
 import click
@@ -12,11 +13,12 @@ from gslb.cli.cluster import current_texts, find_access
 from gslb.cli.layout import echo
 from gslb.cli.offline import open_databases
 from gslb.cli.options import DIRECTORY, config_option, json_option, secrets_option
+from gslb.common.remarks import as_remarks, grouped
 from gslb.config.compile.plan import compile_plan, edge_settings
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
 from gslb.config.validate.acme import planned_certificates
-from gslb.config.validate.notes import alert_notes, notes
+from gslb.config.validate.notes import alert_notes, all_notes
 from gslb.errors import GslbError
 
 
@@ -65,7 +67,7 @@ def check(
         if node is not None and node not in config.regions and config.edges:
             edge_settings(config, node)  # raises UnknownName
         plan = compile_plan(config)
-        all_notes = [*notes(config), *alert_notes(config)]  # this compiles each balancer
+        notes = as_remarks([*all_notes(config), *alert_notes(config)])  # compiles each balancer
         if not without_secrets:
             open_databases(config)
     except GslbError as error:
@@ -83,8 +85,8 @@ def check(
         region_names=sorted(plan.services.keys() - config.services.keys()),
         regions=sorted(plan.regions),
         automatic_certificates=planned_certificates(config, plan),
-        notes=all_notes,
+        notes=list(map(str, notes)),
         unchecked=["secrets", "certificates", "GeoIP databases"] if without_secrets else [],
     )
-    show(summary, print_check_summary, as_json=as_json)
+    show(summary, partial(print_check_summary, notes=grouped(notes)), as_json=as_json)
     return EXIT_OK

@@ -11,6 +11,8 @@ from gslb.cli.terminal import escape
 from gslb.config.validate.acme import PlannedCertificate
 from gslb.errors import ConfigError, GslbError
 
+NAMES_SHOWN = 10  # of each kind; --json has all
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckErrors:
@@ -52,32 +54,37 @@ class CheckSummary:
     unchecked: Sequence[str]
 
 
-def print_check_summary(summary: CheckSummary) -> None:
-    """Print the result for a valid configuration."""
+def print_check_summary(summary: CheckSummary, notes: Sequence[str]) -> None:
+    """Print the result for a valid configuration, with `notes` that are grouped by their text."""
     names = {"zones": summary.zones, "services": summary.services}
     if summary.public_names:
         names["public names"] = summary.public_names
     if summary.region_names:
         names["region names"] = summary.region_names
     names["regions"] = summary.regions
-    contents = ", ".join(f"{kind}: {', '.join(items) or 'none'}" for kind, items in names.items())
+    contents = ", ".join(f"{kind}: {_listed(items)}" for kind, items in names.items())
 
     console = render.console
     folder = escape(summary.folder)
     cluster = escape(summary.cluster)
     console.print(f"{folder} is [green]valid[/]: cluster {cluster}; {escape(contents)}")
     _print_certificates(summary.automatic_certificates)
-    for note in summary.notes:
+    for note in notes:
         console.print(f"note: {escape(note)}")
     if summary.unchecked:
         console.print(f"not checked: {', '.join(summary.unchecked)}")
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = f" and {len(names) - NAMES_SHOWN:,} more" if len(names) > NAMES_SHOWN else ""
+    return (", ".join(names[:NAMES_SHOWN]) or "none") + more
 
 
 def _print_certificates(certificates: Sequence[PlannedCertificate]) -> None:
     """Print the names that get automatic certificates, and what stands in the way."""
     console = render.console
     if certificates:
-        names = ", ".join(certificate.name for certificate in certificates)
+        names = _listed([certificate.name for certificate in certificates])
         console.print(f"automatic certificates: {escape(names)}")
     for certificate in certificates:
         name = escape(certificate.name)

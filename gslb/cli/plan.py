@@ -5,7 +5,7 @@ import json
 import os
 import re
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -19,21 +19,27 @@ from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, request_any
 from gslb.cli.cluster import current_texts, find_access, node_urls
 from gslb.cli.delegation import parent_option, server_address
 from gslb.cli.layout import echo, verbatim
+from gslb.cli.node_files import deploy_key_path, files_by_key, files_on_host, uses_texts
 from gslb.cli.options import config_option, json_option, node_option, secrets_option
+from gslb.cli.preview import NO_IMPACT, Files, Preview
 from gslb.cli.render import console, table
 from gslb.cli.terminal import escape
 from gslb.common import packaged_data
 from gslb.common.json_documents import dumps
-from gslb.common.text import counted
+from gslb.common.remarks import Remark
+from gslb.common.text import counted, some_names
 from gslb.config.compile.plan import compile_plan
 from gslb.config.compile.region_names import direct_addresses
+from gslb.config.files.deploy_keys import DeployKey
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.source import KeyChecks
+from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load
 from gslb.config.schema.config import Config
-from gslb.config.validate.notes import added_notes, notes
+from gslb.config.validate.notes import added_notes, all_notes
 from gslb.control.plans.comparison.answers import SampleAnswers, answers
 from gslb.control.plans.comparison.comparison import Comparison, compare, compare_plans
+from gslb.control.rollout.models import RolloutOverview
 from gslb.errors import ConfigError, ConfigProblem, GslbError
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.probing.prober import Prober
@@ -42,6 +48,7 @@ from gslb.health.probing.timeout import DEFAULT_MAX_S
 from gslb.health.regions.region_check import RegionCheck
 from gslb.model import GeoSource, OverrideTarget, Plan, ServerTls, host_of
 from gslb.model.answer_sample import AnswersResponse
+from gslb.model.findings import accept_option, unaccepted
 from gslb.steering.geo.database import AsnDatabase, Database
 from gslb.steering.geo.locate import Locator
 from gslb.tools.delegation.queries import ServerAddress
@@ -62,13 +69,12 @@ _HOST = re.compile(r"(?=.*[.:])[a-z0-9:.\[\]-]+", re.IGNORECASE).fullmatch
 
 
 @dataclass(frozen=True, slots=True)
-class _Loaded:
+class _Loaded(Files):
     """A configuration, compiled as an edge would.
 
     ``problems`` are errors that harm clients, but don't keep a node from using the configuration.
     """
 
-    config: Config
     plan: Plan
     locator: Locator
     problems: Sequence[ConfigProblem]
@@ -98,10 +104,13 @@ def plan(
 ) -> int:
     """Preview how a new configuration affects clients, without applying it.
 
-    For each service, shows the share of clients that moves from one region to another, by country.
-    Also lists new and removed services, zones and regions, the names that lose their answers, and
-    new addresses of regions, which are probed once. Exits with 0 if it finds no such change, 1 if
-    it does, and 2 on an error.
+    Shows the share of each service's clients that moves to another region, new and removed
+    services, zones and regions, the names that lose their answers, and new addresses of regions,
+    which are probed once. Then lists each changed setting with its old and new value, but no
+    secret. A running node shows its settings only for the deploy key, or with sudo on its host.
+
+    Exits with 0 if nothing changes, 1 if something does or the settings couldn't be compared, and 2
+    on an error.
 
     If --against is a name server, compares its answers with those of the new configuration, for
     every name and for clients in many countries. Exits with 2 while the parent zone has a DS
@@ -118,42 +127,52 @@ def plan(
             return EXIT_FAILURE
         return code
 
+    old: Files | None
+    uncompared = ""
     if against is not None:
-        old = _load(Path(against), environment)
-        new_notes = added_notes(old.config, new.config)
-        changes = compare_plans(old.plan, old.locator, new.plan, new.locator)
+        old = loaded = _load(Path(against), environment)
+        changes = compare_plans(loaded.plan, loaded.locator, new.plan, new.locator)
     else:
-        new_notes = notes(new.config)
-        active = _active_answers(list(node_urls(directory, node).values()))
-        common = [name for name in new.plan.services if name in active.services]
-        proposed = answers(
-            new.plan, new.locator, size=len(active.countries), services=common, recent=active.recent
-        )
-        changes = compare(active, proposed)
+        urls = list(node_urls(directory, node).values())
+        changes = _compare_answers(_active_answers(urls), new)
+        try:
+            old = _active_files(urls, new)
+        except GslbError as error:
+            old, uncompared = None, f"{error}. To compare with a folder, use --against"
 
+    new_notes = added_notes(old.config, new.config) if old else all_notes(new.config)
     if any(service.source for service in new.config.services.values()):
-        new_notes.append("names that clusters claim are not compared here, but by each reload")
+        text = "names that clusters claim are not compared here, but by each reload"
+        new_notes.append(Remark("", text))
+    preview = Preview(
+        effects=list(changes.effects()),
+        notes=new_notes,
+        findings=list(changes.large_changes(new.config.reload.moves_max)),
+        uncompared=uncompared,
+    )
+    if old is not None:
+        preview = preview.with_files(old, new)
+    has_changes = bool(preview.effects or preview.values or uncompared)
 
     addresses = [
         (region, address) for region, change in changes.addresses.items() for address in change.new
     ]
     if addresses and not without_secrets:
-        echo(f"probing the new addresses of {', '.join(changes.addresses)}", err=True)
+        echo(f"probing the new addresses of {some_names(changes.addresses)}", err=True)
     unreachable = {} if without_secrets else _unreachable_addresses(new.config, new.plan, addresses)
     if as_json:
         result = {
-            "changes": bool(changes),
+            "changes": has_changes,
             **asdict(changes),
+            **asdict(preview),
             "unreachable": unreachable,
             "problems": [str(problem) for problem in new.problems],
-            "notes": new_notes,
+            "notes": [str(note) for note in preview.notes],
         }
         verbatim(json.dumps(result, indent=2))
     else:
-        _print_comparison(changes, unreachable, new.problems)
-        for note in new_notes:
-            echo(f"note: {note}")
-    return EXIT_FAILURE if changes or new.problems else EXIT_OK
+        _print_preview(preview, _remarks(changes, preview, unreachable), new.problems)
+    return EXIT_FAILURE if has_changes or new.problems else EXIT_OK
 
 
 def _active_answers(urls: list[AdminUrl]) -> SampleAnswers:
@@ -165,6 +184,32 @@ def _active_answers(urls: list[AdminUrl]) -> SampleAnswers:
     return SampleAnswers.from_response(response)
 
 
+def _compare_answers(active: SampleAnswers, new: _Loaded) -> Comparison:
+    common = [name for name in new.plan.services if name in active.services]
+    proposed = answers(
+        new.plan, new.locator, size=len(active.countries), services=common, recent=active.recent
+    )
+    return compare(active, proposed)
+
+
+def _active_files(urls: Sequence[AdminUrl], new: Files) -> Files:
+    """Return the files of the first running node, or raise `GslbError` with what that needs."""
+    if new.texts.is_saved:  # they came from the node
+        return new
+    directory = new.texts.directory
+    for url in urls:
+        try:
+            view = client.request(url, "/rollout", RolloutOverview)
+        except client.NodeUnreachable:
+            continue
+        if uses_texts(view, new.texts.pack().packed):
+            return new
+        if view.own.keys and os.access(key_path := deploy_key_path(directory), os.R_OK):
+            return files_by_key(url, view, DeployKey.read(key_path), directory)
+        return files_on_host(url, "active", directory)
+    raise GslbError("no node responds")
+
+
 def _load(directory: Path, environment: Mapping[str, str] | None) -> _Loaded:
     """Load and compile a configuration. ``environment`` is passed to `load`.
 
@@ -172,12 +217,14 @@ def _load(directory: Path, environment: Mapping[str, str] | None) -> _Loaded:
         ConfigError: For errors that would keep a node from starting.
     """
     problems: Sequence[ConfigProblem] = ()
+    has_key = os.access(deploy_key_path(directory), os.F_OK)  # then this is no node's copy
+    texts = ConfigTexts(directory) if has_key else current_texts(directory)
     load_texts = partial(
         load,
         directory,
         environment=environment,
         geo_files=environment is not None,
-        texts=current_texts(directory),
+        texts=texts,
     )
     try:
         config = load_texts(keys=KeyChecks(None, time.time(), files=False), strict=True)
@@ -198,49 +245,35 @@ def _load(directory: Path, environment: Mapping[str, str] | None) -> _Loaded:
     geo_source = GeoSource(str(geo.path), geo.stamp) if geo else None
     plan = compile_plan(config, geo=geo_source)
     plan = replace(plan, asn=GeoSource(str(asn.path), asn.stamp) if asn else None)
-    return _Loaded(config, plan, Locator(geo, plan.services, plan.corrections, asn), problems)
+    locator = Locator(geo, plan.services, plan.corrections, asn)
+    return _Loaded(texts, config, plan, locator, problems)
 
 
-def _print_comparison(
-    changes: Comparison, unreachable: Mapping[str, str], problems: Sequence[ConfigProblem]
+def _print_preview(
+    preview: Preview, remarks: Iterable[str], problems: Sequence[ConfigProblem]
 ) -> None:
     for problem in problems:
         console.print(f"[red]{escape(str(problem))}[/]")
-    for text in changes.added_texts():
-        console.print(escape(text))
-    changes = replace(changes, added={})
-    if not changes:
-        console.print(
-            "no client moves while all regions pass their checks, and every name keeps its answers"
-        )
-    if changes.moves:
-        rows = table("service", "from", "to", "clients", "by country")
-        for service, moves in changes.moves.items():
-            for move in moves:
-                rows.add_row(
-                    escape(service),
-                    escape(move.old),
-                    escape(move.new),
-                    move.share_text,
-                    move.top_countries,
-                )
-        console.print(rows)
-    for service in changes.moves:
-        if service in changes.recent:
-            count = changes.recent[service]
-            console.print(
-                f"the clients of {escape(service)} are the {count} networks that queried it "
-                "recently"
-            )
-    if changes.moves.keys() - changes.recent.keys():
-        console.print("estimates use a built-in sample of the Internet, not your real clients")
-    for text in replace(changes, moves={}).texts():
-        console.print(f"[red]{escape(text)}[/]")
+    echo("\n".join(preview.lines(remarks)))
+    if findings := unaccepted(preview.findings, ()):
+        echo(f"This needs a confirmation when it is applied:\n  {accept_option(findings)}")
+
+
+def _remarks(
+    changes: Comparison, preview: Preview, unreachable: Mapping[str, str]
+) -> Iterator[str]:
+    """Yield what the figures are based on, and what the probes have found."""
+    added = sum(map(len, changes.added.values()))
+    if 0 < added == len(preview.effects) and not preview.uncompared:
+        yield NO_IMPACT
+    if recent := changes.moves.keys() & changes.recent.keys():
+        yield f"{some_names(recent)}: the clients are the networks that queried it recently"
+    if changes.moves.keys() - recent:
+        yield "estimates use a built-in sample of the Internet, not your real clients"
     for region, change in changes.addresses.items():
         for address in change.new:
             if address in unreachable:
-                text = f"{region}: not found at {address} from this host: {unreachable[address]}"
-                console.print(f"[red]{escape(text)}[/]")
+                yield f"{region}: not found at {address} from this host: {unreachable[address]}"
 
 
 # New addresses

@@ -16,9 +16,11 @@ from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
 from gslb.cli.layout import echo, verbatim
 from gslb.cli.older_nodes import ListedNode, NodeList, older_versions, upgrade_advice
 from gslb.cli.options import exit_on_signals
+from gslb.cli.preview import Preview
 from gslb.common import json_documents
 from gslb.config.files.bundle import Manifest, serialized, sign
 from gslb.config.files.deploy_keys import DeployKey
+from gslb.config.files.differences import SettingChange
 from gslb.control.rollout.bundles.models import BundlePreview
 from gslb.control.rollout.commit import (
     SILENT_S,
@@ -56,6 +58,8 @@ class ApplyResult:
         version: That of the attempt.
         replaces: The confirmed version before it; "" for the nodes' files.
         settings: The keys whose values change.
+        values: The settings that differ, with their old and new values.
+        uncompared: Why the files weren't compared; "" if they were.
         changes: What changes for clients.
         notes: The notes of `gslb check` that are new.
         findings: What the plan needs a confirmation for.
@@ -68,6 +72,8 @@ class ApplyResult:
     version: str = ""
     replaces: str = ""
     settings: Sequence[str] = ()
+    values: Sequence[SettingChange] = ()
+    uncompared: str = ""
     changes: Sequence[str] = ()
     notes: Sequence[str] = ()
     findings: Sequence[ConfigFinding] = ()
@@ -109,6 +115,15 @@ class RolloutSession:
 
     def say(self, text: str) -> None:
         echo(text, err=self._as_json)
+
+    def show(self, title: str, preview: Preview, remarks: Iterable[str] = ()) -> None:
+        """Print a preview, and add it to the result. A host has one for each of its nodes."""
+        self.say("\n  ".join([title, *preview.lines(remarks)]))
+        result = self.result
+        result.values = list(dict.fromkeys([*result.values, *preview.values]))
+        result.uncompared = result.uncompared or preview.uncompared
+        result.changes = list(dict.fromkeys([*result.changes, *map(str, preview.effects)]))
+        result.notes = list(map(str, preview.notes))
 
     def finish(self, code: int, summary: str) -> int:
         """Print the outcome, and return the exit code."""

@@ -66,6 +66,11 @@ class ConfigTexts:
         """All texts that were read, by relative path."""
         return self._texts_read if self._saved_texts is None else self._saved_texts
 
+    @property
+    def is_saved(self) -> bool:
+        """Whether these are saved texts, and not the files on disk."""
+        return self._saved_texts is not None
+
     def yaml_version(self, size_max: int) -> str:
         """Return a hash of the YAML files, including misnamed ones, or raise `OSError`."""
         names = (name for name in self.names() if name.lower().endswith((".yaml", ".yml")))

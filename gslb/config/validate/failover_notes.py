@@ -6,6 +6,7 @@ gslb can't know whether they suit the application, so writing any choice ends th
 from collections.abc import Iterator, Sequence
 
 from gslb.balancer.own_address import is_loopback
+from gslb.common.remarks import Remark, about
 from gslb.common.text import some_names
 from gslb.config.schema.config import Config
 from gslb.config.schema.pool import PoolSection
@@ -22,7 +23,7 @@ MYSQL_PORT = 3306
 SMTP_PORTS = frozenset({25, 465, 587})
 
 
-def failover_notes(config: Config, plan: Plan) -> Iterator[str]:
+def failover_notes(config: Config, plan: Plan) -> Iterator[Remark]:
     """Yield all notes about failovers and health checks."""
     yield from _note_default_failback(config)
     yield from _note_unlimited_servers(config, plan)
@@ -33,7 +34,7 @@ def failover_notes(config: Config, plan: Plan) -> Iterator[str]:
     yield from _note_health_checks(config)
 
 
-def _note_default_failback(config: Config) -> Iterator[str]:
+def _note_default_failback(config: Config) -> Iterator[Remark]:
     """Note services with a standby whose clients return to a primary that may have stale data."""
     affected = []
     for name, service in config.services.items():
@@ -43,14 +44,15 @@ def _note_default_failback(config: Config) -> Iterator[str]:
         if uses_failover and len(service.regions) > 1 and not is_decided:
             affected.append(name)
     if affected:
-        yield (
-            f"{some_names(affected)}: with `failover`, clients return to a recovered region at "
+        yield from about(
+            affected,
+            "with `failover`, clients return to a recovered region at "
             "once, and two regions may serve at the same time. Write `failback: manual` if that "
-            "would corrupt your data, or else `failback: immediate`"
+            "would corrupt your data, or else `failback: immediate`",
         )
 
 
-def _note_unlimited_servers(config: Config, plan: Plan) -> Iterator[str]:
+def _note_unlimited_servers(config: Config, plan: Plan) -> Iterator[Remark]:
     """Note services without spillover, whose servers are marked down when they are overloaded."""
     balancers = config.balancers
     indexes = route_indexes(config)
@@ -64,10 +66,11 @@ def _note_unlimited_servers(config: Config, plan: Plan) -> Iterator[str]:
         if regions := [region for region in proxied if _lack_limit(pools[region])]:
             affected.setdefault(some_names(regions), []).append(name)
     for where, names in affected.items():
-        yield (
-            f"{some_names(names)}: the servers in {where} have no `max_connections`. With "
+        yield from about(
+            names,
+            f"the servers in {where} have no `max_connections`. With "
             "`spillover: off`, which `leader` and `failback: manual` imply, a long overload can "
-            "take a region down. Set a limit (see docs/howto/overload.md), or 0 for none"
+            "take a region down. Set a limit (see docs/howto/overload.md), or 0 for none",
         )
 
 
@@ -87,7 +90,7 @@ def _pools_of(balancer: BalancerSection, index: RouteIndex, service: str) -> lis
     return [balancer.pools[name] for name in pools]
 
 
-def _note_service_checks(config: Config, plan: Plan) -> Iterator[str]:
+def _note_service_checks(config: Config, plan: Plan) -> Iterator[Remark]:
     """Note services that can't fail over without a check, or whose check cuts a restart short."""
     balancers = config.balancers
     indexes = route_indexes(config)
@@ -107,18 +110,20 @@ def _note_service_checks(config: Config, plan: Plan) -> Iterator[str]:
                 if pools and all(pool.health is None or pool.role for pool in pools):
                     unchecked.add(name)
     if unchecked:
-        yield (
-            f"{some_names(unchecked)}: with `failback: manual`, the loss of a pool that has "
-            "`health: none` or a `role` causes no failover. Give the service a `check`"
+        yield from about(
+            unchecked,
+            "with `failback: manual`, the loss of a pool that has "
+            "`health: none` or a `role` causes no failover. Give the service a `check`",
         )
     if hasty:
-        yield (
-            f"{some_names(hasty)}: the service's `check` moves the clients before "
-            "`restart_timeout` has passed. Give the check a longer `timeout`"
+        yield from about(
+            hasty,
+            "the service's `check` moves the clients before "
+            "`restart_timeout` has passed. Give the check a longer `timeout`",
         )
 
 
-def _note_listener_checks(config: Config) -> Iterator[str]:
+def _note_listener_checks(config: Config) -> Iterator[Remark]:
     """Note `tcp` checks of services that our own listener passes, whatever its servers do."""
     affected: dict[str, set[str]] = {}  # by remedy
     for name, service in config.services.items():
@@ -132,13 +137,14 @@ def _note_listener_checks(config: Config) -> Iterator[str]:
                     remedy = f"Replace it with `tcp_pool: {listener.pool}`"
                 affected.setdefault(remedy, set()).add(name)
     for remedy, names in affected.items():
-        yield (
-            f"{some_names(names)}: the `tcp` check only connects to gslb's own listener, so it "
-            f"passes even if all servers are down. {remedy}"
+        yield from about(
+            names,
+            f"the `tcp` check only connects to gslb's own listener, so it "
+            f"passes even if all servers are down. {remedy}",
         )
 
 
-def _note_unnamed_tcp_pools(config: Config) -> Iterator[str]:
+def _note_unnamed_tcp_pools(config: Config) -> Iterator[Remark]:
     """Note services that would stay in a region without HTTP after the loss of their pool."""
     regions = {
         region
@@ -154,13 +160,14 @@ def _note_unnamed_tcp_pools(config: Config) -> Iterator[str]:
         and not (service.check or service.tcp_pool or regions.isdisjoint(service.regions))
     ]
     if affected:
-        yield (
-            f"{some_names(affected)}: a region with only TCP pools is up while any of them has a "
-            "server. Name the service's own pool in `tcp_pool`, so that it fails over without it"
+        yield from about(
+            affected,
+            "a region with only TCP pools is up while any of them has a "
+            "server. Name the service's own pool in `tcp_pool`, so that it fails over without it",
         )
 
 
-def _note_open_relays(config: Config) -> Iterator[str]:
+def _note_open_relays(config: Config) -> Iterator[Remark]:
     """Note mail servers that can't tell clients from the node, which is often in `mynetworks`."""
     affected = [
         f"{region}/{name}"
@@ -170,14 +177,15 @@ def _note_open_relays(config: Config) -> Iterator[str]:
         and any(server.port in SMTP_PORTS for server in balancer.pools[name].servers)
     ]
     if affected:
-        yield (
-            f"{some_names(affected)}: the mail servers see the node's address for all clients. If "
+        yield from about(
+            affected,
+            "the mail servers see the node's address for all clients. If "
             "they trust it, anybody can relay mail. Write `proxy_protocol: v1` and enable it at "
-            "the servers, or `proxy_protocol: null` to accept that"
+            "the servers, or `proxy_protocol: null` to accept that",
         )
 
 
-def _note_health_checks(config: Config) -> Iterator[str]:
+def _note_health_checks(config: Config) -> Iterator[Remark]:
     """Note checks that lock us out of MySQL, and pools that only seem to be strict."""
     blocked = []
     lenient = []
@@ -188,16 +196,18 @@ def _note_health_checks(config: Config) -> Iterator[str]:
             if _seems_strict(pool) and name not in balancer.tcp_pools:
                 lenient.append(f"{region}/{name}")
     if blocked:
-        yield (
-            f"{some_names(blocked)}: MySQL and MariaDB block a host after 100 health checks in a "
+        yield from about(
+            blocked,
+            f"MySQL and MariaDB block a host after 100 health checks in a "
             "row that don't log in. Use the check in docs/reference/tcp.md#mariadb, or write "
-            f"`port: {MYSQL_PORT}` in `health` to keep this one"
+            f"`port: {MYSQL_PORT}` in `health` to keep this one",
         )
     if lenient:
-        yield (
-            f"{some_names(lenient)}: despite `initial: down` and `close_on_down`, servers that "
+        yield from about(
+            lenient,
+            "despite `initial: down` and `close_on_down`, servers that "
             "fail their check get requests if they are busy, or if all fail. Write `role: primary` "
-            "or `panic: fail` to prevent that, or `panic: all` to accept it"
+            "or `panic: fail` to prevent that, or `panic: all` to accept it",
         )
 
 

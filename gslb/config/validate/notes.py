@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator
 from urllib.parse import urlsplit
 
 from gslb.common.patterns import wildcard_matcher
+from gslb.common.remarks import Remark, about, as_remarks, grouped
 from gslb.config.compile.plan import compile_plan
 from gslb.config.compile.region_names import is_defined
 from gslb.config.files.key_directory import KeyDirectory
@@ -27,6 +28,7 @@ from gslb.config.validate.urls import (
     mode_notes,
     redirect_notes,
 )
+from gslb.config.validate.wildcards import hidden_name_notes
 from gslb.edge.dns.records import tokens, type_name
 from gslb.edge.dns.wire import ALIAS, CNAME, HTTPS, MX, NS, SRV, SVCB, encode_name, name_text
 from gslb.edge.dns.zone_builder import wire_name
@@ -79,10 +81,15 @@ def alert_notes(config: Config) -> Iterator[str]:
 
 
 def notes(config: Config) -> list[str]:
-    """Return all notes about a configuration."""
+    """Return each note about a configuration once, with its subjects."""
+    return grouped(all_notes(config))
+
+
+def all_notes(config: Config) -> list[Remark]:
+    """Return the notes about each subject. One that can concern many must be a `Remark`."""
     external = sorted(config.regions.keys() - config.balancers.keys() - config.mirrors)
     plan = compile_plan(config)
-    result = [
+    result: list[Remark | str] = [
         *config.zone_notes,
         *_note_unused_dnssec_keys(config),
         *missing_ds_notes(config),
@@ -95,6 +102,7 @@ def notes(config: Config) -> list[str]:
         *_note_address_hints(config, plan),
         *_note_unquoted_txt(config),
         *_note_missing_targets(config, plan),
+        *hidden_name_notes(plan),
         *_note_public_names(config, plan),
         *_note_services_outside_zones(config),
         *_note_untrusted_proxies(config),
@@ -140,13 +148,15 @@ def notes(config: Config) -> list[str]:
             "to another region, keep log-ins during a drain, or report that it drains or has no "
             "servers: only `check` notices that"
         )
-    return result
+    return as_remarks(result)
 
 
-def added_notes(old: Config, new: Config) -> list[str]:
-    """Return the notes about `new` that `old` doesn't have."""
-    known = set(notes(old))
-    return [note for note in notes(new) if note not in known]
+def added_notes(old: Config, new: Config) -> list[Remark]:
+    """Return the notes about `new` that `old` doesn't have for the same subject."""
+    if old is new:
+        return []
+    known = set(all_notes(old))
+    return [note for note in all_notes(new) if note not in known]
 
 
 def _note_unused_dnssec_keys(config: Config) -> Iterator[str]:
@@ -172,12 +182,13 @@ def _note_unshared_updates(config: Config) -> Iterator[str]:
             )
 
 
-def _note_open_claims(config: Config) -> Iterator[str]:
+def _note_open_claims(config: Config) -> Iterator[Remark]:
     for name, service in config.services.items():
         if service.source and "namespaces" not in service.model_fields_set:
-            yield (
-                f"{name} has no `namespaces`, so whoever can create an Ingress in any namespace can "
-                'attract its clients. List the namespaces, or write ["*"] if all are trusted'
+            yield Remark(
+                name,
+                "it has no `namespaces`, so whoever can create an Ingress in any namespace can "
+                'attract its clients. List the namespaces, or write ["*"] if all are trusted',
             )
 
 
@@ -198,7 +209,7 @@ def _note_distant_locations(config: Config) -> Iterator[str]:
             )
 
 
-def _note_unknown_countries(config: Config) -> Iterator[str]:
+def _note_unknown_countries(config: Config) -> Iterator[Remark]:
     """Note rules for country codes that don't exist, such as ``UK``: they match no client."""
     for name, service in config.services.items():
         codes = {
@@ -216,10 +227,12 @@ def _note_unknown_countries(config: Config) -> Iterator[str]:
                 hint = (
                     f" (did you mean {COMMON_MISTAKES[code]}?)" if code in COMMON_MISTAKES else ""
                 )
-                yield f"{name}: no country has the code {code}{hint}, so its rule matches no client"
+                yield Remark(
+                    name, f"no country has the code {code}{hint}, so its rule matches no client"
+                )
 
 
-def _note_missing_geo(config: Config) -> Iterator[str]:
+def _note_missing_geo(config: Config) -> Iterator[Remark]:
     """Note services whose policies need client locations, if there is no source for them."""
     if config.geo.database is not None or config.geo.corrections:
         return
@@ -231,13 +244,12 @@ def _note_missing_geo(config: Config) -> Iterator[str]:
         and any(isinstance(policy, (Geo, Nearest)) for policy in service.steering)
     ]
     if affected:
-        yield (
-            f"{', '.join(affected)}: geo.database is null, so clients have no location, and no "
-            "region is nearest"
+        yield from about(
+            affected, "geo.database is null, so clients have no location, and no region is nearest"
         )
 
 
-def _note_missing_families(config: Config, plan: Plan) -> Iterator[str]:
+def _note_missing_families(config: Config, plan: Plan) -> Iterator[Remark]:
     """Note services whose clients get a distant region if the near one lacks their IP version."""
     affected: dict[tuple[int, tuple[str, ...]], list[str]] = {}
     for name, service in plan.services.items():
@@ -248,16 +260,16 @@ def _note_missing_families(config: Config, plan: Plan) -> Iterator[str]:
                 affected.setdefault((family, lacking), []).append(name)
 
     for (family, lacking), names in affected.items():
-        services = _abbreviate(names)
         remedy = ", or write `families: together`" if family == 6 else ""
         verb, pronoun = ("has", "it") if len(lacking) == 1 else ("have", "them")
-        yield (
-            f"{services}: {', '.join(lacking)} {verb} no IPv{family} address, so clients near "
-            f"{pronoun} that use IPv{family} go to another region. Give {pronoun} one{remedy}"
+        yield from about(
+            names,
+            f"{', '.join(lacking)} {verb} no IPv{family} address, so clients near "
+            f"{pronoun} that use IPv{family} go to another region. Give {pronoun} one{remedy}",
         )
 
 
-def _note_shared_fences(plan: Plan) -> Iterator[str]:
+def _note_shared_fences(plan: Plan) -> Iterator[Remark]:
     """Note fences that also restrict other services, because these share a URL in a region."""
     users: dict[str, list[Service]] = {}
     for service in plan.services.values():
@@ -274,23 +286,25 @@ def _note_shared_fences(plan: Plan) -> Iterator[str]:
             other = next((user for user in services if fences(user.chain) != own), None)
             if other is not None:
                 reported.add(service.name)
-                yield (
-                    f"{service.name}: {other.name} has the same URL, {url}, so the fence also "
+                yield Remark(
+                    service.name,
+                    f"{other.name} has the same URL, {url}, so the fence also "
                     "limits the failover of its clients that were redirected there. Give the "
-                    "fenced service `urls` of its own"
+                    "fenced service `urls` of its own",
                 )
 
 
-def _note_spare_addresses(plan: Plan) -> Iterator[str]:
+def _note_spare_addresses(plan: Plan) -> Iterator[Remark]:
     """Note the addresses that no client gets while all others of their region are up."""
     regions = {one.owner: one for service in plan.services.values() for one in service.regions}
     for (owner, region), family in itertools.product(regions.items(), (4, 6)):
         variants = region, region.for_internal_clients()
         for addresses in dict.fromkeys(variant.addresses(family) for variant in variants):
             if spares := addresses[ADDRESSES_MAX:]:
-                yield (
-                    f"{owner}: DNS answers use only the first {ADDRESSES_MAX} IPv{family} "
-                    f"addresses that are up, so these are spares: {', '.join(spares)}"
+                yield Remark(
+                    owner,
+                    f"DNS answers use only the first {ADDRESSES_MAX} IPv{family} "
+                    f"addresses that are up, so these are spares: {', '.join(spares)}",
                 )
 
 
@@ -312,16 +326,17 @@ def _note_wildcard_urls(config: Config) -> Iterator[str]:
             )
 
 
-def _note_discarded_rankings(config: Config) -> Iterator[str]:
+def _note_discarded_rankings(config: Config) -> Iterator[Remark]:
     """Note policies whose ranking of the regions is discarded by a later policy."""
     for name, service in config.services.items():
         for chain in (service.steering, *service.by_location.rule().values()):
             for policy, later in itertools.combinations(chain, 2):
                 if isinstance(later, RANKING) and _order_matters(policy):
-                    yield (
-                        f"{name}: {later.name} comes after {policy.name}, and puts the regions in "
+                    yield Remark(
+                        name,
+                        f"{later.name} comes after {policy.name}, and puts the regions in "
                         f"another order. If the order of {policy.name} is meant, write it behind "
-                        f"{later.name}"
+                        f"{later.name}",
                     )
 
 
@@ -355,7 +370,7 @@ def _note_unencrypted_failover(config: Config) -> Iterator[str]:
         )
 
 
-def _note_https_records(config: Config) -> Iterator[str]:
+def _note_https_records(config: Config) -> Iterator[Remark]:
     """Note services with an HTTPS record, which makes browsers use TLS, and a plain region."""
     for name in config.services:
         image = config.zone_images.get(zone_of(name, config.zone_images) or "")
@@ -363,9 +378,10 @@ def _note_https_records(config: Config) -> Iterator[str]:
             continue
 
         if unencrypted := http_urls(config.services[name], config.regions):
-            yield (
-                f"{name}: browsers use TLS alone, since it has an HTTPS record. Their url is "
-                f"http: {', '.join(unencrypted)}"
+            yield Remark(
+                name,
+                f"browsers use TLS alone, since it has an HTTPS record. Their url is "
+                f"http: {', '.join(unencrypted)}",
             )
 
 
@@ -402,7 +418,7 @@ def _address_hints(rdatas: Iterable[bytes]) -> Iterator[str]:
                 yield from record.params[key].addresses
 
 
-def _note_services_outside_zones(config: Config) -> Iterator[str]:
+def _note_services_outside_zones(config: Config) -> Iterator[Remark]:
     """Note services that only the front door serves. Their zone may be missing or mistyped."""
     outside = [
         name
@@ -410,24 +426,26 @@ def _note_services_outside_zones(config: Config) -> Iterator[str]:
         if zone_of(name, config.zones) is None and not is_placeholder(name)
     ]
     if outside:
-        yield (
-            f"{_abbreviate(outside)}: in none of the `zones`, so only the front door steers "
-            "clients. At your DNS provider, point each name to the addresses of the edges"
+        yield from about(
+            outside,
+            "in none of the `zones`, so only the front door steers "
+            "clients. At your DNS provider, point each name to the addresses of the edges",
         )
 
 
-def _note_unchecked_mirrors(config: Config) -> Iterator[str]:
+def _note_unchecked_mirrors(config: Config) -> Iterator[Remark]:
     """Note services with download mirrors that would stay up although they refuse all downloads."""
     for name, service in config.services.items():
         checks = (config.regions[one].written_check for one in service.mirrors(config.regions))
         if not _checks_content(service.check) and not all(map(_checks_content, checks)):
-            yield (
-                f"{name}: a download mirror that responds with 403 keeps its clients. Check a file: "
-                "`check: {type: http, path: /FILE}`"
+            yield Remark(
+                name,
+                "a download mirror that responds with 403 keeps its clients. Check a file: "
+                "`check: {type: http, path: /FILE}`",
             )
 
 
-def _note_unchecked_ports(config: Config) -> Iterator[str]:
+def _note_unchecked_ports(config: Config) -> Iterator[Remark]:
     """Note regions with `keep_scheme`, which get clients on two ports, if only one is checked."""
     for name, service in config.services.items():
         checked = {}
@@ -440,14 +458,16 @@ def _note_unchecked_ports(config: Config) -> Iterator[str]:
             ("https", 443, "Give the service a `check` without `url`"),
         ):
             if unchecked := [one for one, schemes in checked.items() if scheme not in schemes]:
-                yield f"{name}: no check uses port {port} of {_abbreviate(unchecked)}. {remedy}"
+                yield Remark(
+                    name, f"no check uses port {port} of {_abbreviate(unchecked)}. {remedy}"
+                )
 
 
 def _checks_content(rule: CheckRule | None) -> bool:
     return rule is not None and isinstance(rule.check, HttpCheck | ExecCheck)
 
 
-def _note_untrusted_proxies(config: Config) -> Iterator[str]:
+def _note_untrusted_proxies(config: Config) -> Iterator[Remark]:
     """Note regions behind a balancer that terminates TLS and isn't a trusted proxy."""
     for name, balancer in config.balancers.items():
         has_tls = any(listen.is_https for listen in balancer.listen)
@@ -456,10 +476,11 @@ def _note_untrusted_proxies(config: Config) -> Iterator[str]:
             and not has_tls
             and not balancer.trusted_proxies
         ):
-            yield (
-                f"{name}: `url` is https, but no listener has TLS. If another balancer terminates "
+            yield Remark(
+                name,
+                "`url` is https, but no listener has TLS. If another balancer terminates "
                 "TLS, list its addresses in `balancer.trusted_proxies`: otherwise servers see one "
-                "client, without TLS"
+                "client, without TLS",
             )
 
 
@@ -568,15 +589,15 @@ def _has_records(name: bytes, zones: Zones) -> bool:
     return node is not None and bool(node.rrsets or node.service)
 
 
-def _note_public_names(config: Config, plan: Plan) -> Iterator[str]:
+def _note_public_names(config: Config, plan: Plan) -> Iterator[Remark]:
     """Note aliases in our zones without a record, and CNAMEs to services that lack the alias."""
     zones = Zones(plan.zones.values(), ())
     for alias, service in plan.aliases.items():
         if alias != service and zone_of(alias, plan.zones) and not is_defined(alias, zones):
             missing = "the edges' addresses" if is_placeholder(service) else f"a CNAME of {service}"
-            yield (
-                f"{alias}: DNS doesn't answer this public name. Add {missing} to the "
-                "`records` of its zone"
+            yield Remark(
+                alias,
+                f"DNS doesn't answer this public name. Add {missing} to the `records` of its zone",
             )
 
     # Only gslb's own balancers identify services by their names.
@@ -603,9 +624,10 @@ def _note_public_names(config: Config, plan: Plan) -> Iterator[str]:
 
     for service, names in unlisted.items():
         shown = _abbreviate(names)
-        yield (
-            f"{service}: regions don't know that requests for {shown} are this service's, so a "
-            "drain logs their users out. Write these names into its `aliases`"
+        yield Remark(
+            service,
+            f"regions don't know that requests for {shown} are this service's, so a "
+            "drain logs their users out. Write these names into its `aliases`",
         )
 
 

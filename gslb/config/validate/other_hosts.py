@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from gslb.balancer.routing.router import RoutesByHost
+from gslb.common.remarks import Remark
 from gslb.common.text import some_names
 from gslb.config.compile.balancer import compile_balancer
 from gslb.config.compile.forwarding import compile_service_names
@@ -31,7 +32,7 @@ class _OtherHost(NamedTuple):
         return "unlisted hosts" if self.host == _UNLISTED else self.host
 
 
-def other_host_notes(config: Config, plan: Plan) -> Iterator[str]:
+def other_host_notes(config: Config, plan: Plan) -> Iterator[Remark | str]:
     """Yield the notes about all regions."""
     yield from route_certificate_notes(config, plan)
     balancers = {
@@ -46,7 +47,7 @@ def other_host_notes(config: Config, plan: Plan) -> Iterator[str]:
             *_note_other_routes_elsewhere(balancer, hosts, routes),
             *_note_redirected_names(config, name, plan),
         )
-        yield from (f"{name}: {note}" for note in notes)
+        yield from (Remark(name, note) for note in notes)
 
 
 def _other_hosts(config: Config, plan: Plan, balancer: Balancer) -> Iterator[_OtherHost]:

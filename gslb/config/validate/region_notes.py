@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator
 from urllib.parse import urlsplit
 
 from gslb.balancer.own_address import is_loopback
+from gslb.common.remarks import Remark
 from gslb.config.compile.forwarding import all_timeouts
 from gslb.config.files.zone_names import domains_of
 from gslb.config.schema.config import Config
@@ -21,7 +22,7 @@ TIMEOUT_MIN_S = 1.0  # a shorter request timeout was probably meant in another u
 SESSION_MIN_S = 300.0
 
 
-def region_notes(config: Config) -> Iterator[str]:
+def region_notes(config: Config) -> Iterator[Remark | str]:
     """Yield all notes about regions and their balancers."""
     yield from _note_addresses(config)
     yield from _note_timings(config)
@@ -34,11 +35,11 @@ def region_notes(config: Config) -> Iterator[str]:
             *_note_other_listeners(balancer),
             *_note_splits(balancer),
         )
-        yield from (f"{name}: {note}" for note in notes)
+        yield from (Remark(name, note) for note in notes)
     yield from _note_sessions(config)
 
 
-def _note_addresses(config: Config) -> Iterator[str]:
+def _note_addresses(config: Config) -> Iterator[Remark | str]:
     """Note addresses that several regions share, or that no health check covers."""
     regions_at: dict[str, list[str]] = {}
     for name, region in config.regions.items():
@@ -46,9 +47,10 @@ def _note_addresses(config: Config) -> Iterator[str]:
             regions_at.setdefault(address, []).append(name)
         host = urlsplit(region.url).hostname or ""
         if not (region.is_probed_by_address or is_loopback(host)):
-            yield (
-                f"{name}: clients get {', '.join(region.addresses)}, but edges check only {host}, "
-                "the host of its `url`: they wouldn't notice a mistake in the addresses"
+            yield Remark(
+                name,
+                f"clients get {', '.join(region.addresses)}, but edges check only {host}, "
+                "the host of its `url`: they wouldn't notice a mistake in the addresses",
             )
     for name, service in config.services.items():
         for region_name, addresses in service.addresses.items():
@@ -56,9 +58,10 @@ def _note_addresses(config: Config) -> Iterator[str]:
                 regions_at[address] = [*dict.fromkeys((*regions_at.get(address, ()), region_name))]
         if service.addresses and service.check is None:
             remedy = "Replace `tcp_pool` with" if service.tcp_pool else "Give it"
-            yield (
-                f"{name}: nothing checks its own addresses in {', '.join(service.addresses)}. "
-                f"{remedy} a `check`"
+            yield Remark(
+                name,
+                f"nothing checks its own addresses in {', '.join(service.addresses)}. "
+                f"{remedy} a `check`",
             )
     private = list(filter(is_private, regions_at))
     if len(private) < len(regions_at):
@@ -75,7 +78,7 @@ def _note_addresses(config: Config) -> Iterator[str]:
             )
 
 
-def _note_timings(config: Config) -> Iterator[str]:
+def _note_timings(config: Config) -> Iterator[Remark | str]:
     """Note timings with which the loss of a region affects clients for minutes."""
     probe = config.probe
     detection_s = (
@@ -92,9 +95,10 @@ def _note_timings(config: Config) -> Iterator[str]:
         yield f"probe: edges would detect a region failure after {detection_s:,.0f} s"
     for name, service in config.services.items():
         if service.ttl.max > CACHED_MAX_S and len(service.regions) > 1:
-            yield (
-                f"{name}: by ttl.max, resolvers send clients to a failed region for up to "
-                f"{service.ttl.max:,.0f} s"
+            yield Remark(
+                name,
+                f"by ttl.max, resolvers send clients to a failed region for up to "
+                f"{service.ttl.max:,.0f} s",
             )
 
 
@@ -239,7 +243,7 @@ def _note_other_listeners(balancer: BalancerSection) -> Iterator[str]:
             )
 
 
-def _note_sessions(config: Config) -> Iterator[str]:
+def _note_sessions(config: Config) -> Iterator[Remark | str]:
     """Note sticky sessions that browsers reject, or that end when a client changes regions."""
     domains = {domain for name in config.services for domain in domains_of(name)}
     for name, balancer in config.balancers.items():
@@ -254,9 +258,10 @@ def _note_sessions(config: Config) -> Iterator[str]:
             if sticky.domain and sticky.domain not in domains:
                 yield f"{refused}: no service is in its domain, {sticky.domain}"
             if sticky.ttl_s < SESSION_MIN_S:
-                yield (
-                    f"{name}: after a pause of {sticky.ttl_s:g} s, clients lose their session "
-                    f"with the pool {pool}"
+                yield Remark(
+                    name,
+                    f"after a pause of {sticky.ttl_s:g} s, clients lose their session "
+                    f"with the pool {pool}",
                 )
     sticky_in = {
         region: _sticky_pools(
@@ -274,10 +279,11 @@ def _note_sessions(config: Config) -> Iterator[str]:
             unsigned.append(name)
         for (region, own_pools), (other, other_pools) in itertools.pairwise(pools.items()):
             if set(own_pools).isdisjoint(other_pools):
-                yield (
-                    f"{name}: its sessions are in the pool {', '.join(own_pools)} of {region}, "
+                yield Remark(
+                    name,
+                    f"its sessions are in the pool {', '.join(own_pools)} of {region}, "
                     f"and in {', '.join(other_pools)} of {other}. Users who move to the other one "
-                    "must log in again, unless the pools have the same name"
+                    "must log in again, unless the pools have the same name",
                 )
     if unsigned:
         yield (

@@ -10,6 +10,7 @@ from collections.abc import Container, Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 
 from gslb.balancer.own_address import is_loopback
+from gslb.common.remarks import Remark, about
 from gslb.common.text import some_names
 from gslb.config.compile.forwarding import all_timeouts, frontdoor_modes
 from gslb.config.compile.plan import all_edges
@@ -178,23 +179,25 @@ def forwarding_notes(config: Config) -> Iterator[str]:
         )
 
 
-def mode_notes(config: Config) -> Iterator[str]:
+def mode_notes(config: Config) -> Iterator[Remark]:
     """Note services that have the mode `auto` only because it is the default."""
     doors = [edge.frontdoor for edge in all_edges(config) if edge.frontdoor.listen]
     names = [name for name, one in config.services.items() if one.own_mode(config.regions) is None]
     if names and any("mode" not in door.model_fields_set for door in doors):
-        yield (
-            f"{some_names(names)}: choose a `frontdoor.mode`: `proxy` if the application knows only "
-            "one name, `redirect` for downloads, or `auto` (the default) to redirect only pages"
+        yield from about(
+            names,
+            "choose a `frontdoor.mode`: `proxy` if the application knows only "
+            "one name, `redirect` for downloads, or `auto` (the default) to redirect only pages",
         )
 
 
-def redirect_notes(config: Config) -> Iterator[str]:
+def redirect_notes(config: Config) -> Iterator[Remark]:
     """Note the regions to which HTTPS clients are never redirected."""
     for name, plain in _refused_redirects(config, config.regions):
-        yield (
-            f"{name}: HTTPS clients skip {some_names(plain)}, whose URL has http. They get "
-            "the next region that they may use, or else 503"
+        yield Remark(
+            name,
+            f"HTTPS clients skip {some_names(plain)}, whose URL has http. They get "
+            "the next region that they may use, or else 503",
         )
 
 

@@ -13,6 +13,7 @@ from gslb.admin.handlers import Operations
 from gslb.admin.operators import identify
 from gslb.admin.request_schema import ChangeQuery
 from gslb.common.events import emit
+from gslb.common.remarks import grouped
 from gslb.config.files import credentials
 from gslb.config.files.bundle import BUNDLE_BYTES_MAX, manifest_of, signed_digest, verified
 from gslb.config.files.deploy_keys import PUBLIC_FILE
@@ -34,7 +35,7 @@ from gslb.control.rollout.models import (
     RolloutOverview,
 )
 from gslb.control.rollout.readiness_probes import own_dns_target, probe_once, readiness_targets
-from gslb.control.rollout.reload_api import describe_changes
+from gslb.control.rollout.reload_api import REMARKS_MAX, change_lines, describe_changes
 from gslb.control.rollout.route_changes import closed_ports, early_removals, region_changes
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.errors import ChangeRefused
@@ -172,6 +173,9 @@ class RolloutApi(Component):
         plans = self._plans
         sent = await self._read(request, is_preview=True)
         manifest = manifest_of(sent.manifest)
+        active = plans.revisions.active
+        if not sent.packed and sent.version == active.version:  # a command asks for these texts
+            return BundlePreview(packed=active.packed, is_active=True)
         packed = sent.packed or self._bundles.held().get(signed_digest(sent))
         if not packed:
             raise ChangeRefused("this node no longer has the files of this version", 404)
@@ -191,10 +195,13 @@ class RolloutApi(Component):
         if not manifest.skip_canary:
             findings += [*closed_ports(old, config), *early_removals(old, config, regions)]
         differs = any(getattr(old, name) != getattr(config, name) for name in REGION_SETTINGS)
+        effects = await plans.in_thread(lambda: describe_changes(plans, config))
         return BundlePreview(
             settings=settings[:LISTED_MAX],
-            changes=await plans.in_thread(lambda: describe_changes(plans, config)),
-            notes=notes[:LISTED_MAX],
+            changes=change_lines(effects),
+            effects=effects,
+            notes=grouped(notes)[:LISTED_MAX],
+            new_notes=notes[:REMARKS_MAX],
             findings=unaccepted(findings, manifest.accepted),
             revokes=credentials.added_credentials(config, old)[:LISTED_MAX],
             affects_regions=differs and bool(config.balancers),

@@ -3,17 +3,18 @@
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Collection
-from itertools import chain, islice
+from collections.abc import Collection, Sequence
 
 from aiohttp import hdrs, web
 
 from gslb import __version__
+from gslb.admin.config_responses import ActiveConfig
 from gslb.admin.handlers import FROM_OWN_HOST, IDENTITY, Operations, Reply
-from gslb.admin.operators import Identity
+from gslb.admin.operators import REVISION, Identity
 from gslb.admin.reload_responses import ReloadPreview, ReloadResult, RestartAccepted
-from gslb.admin.request_schema import AcceptQuery, NodeCommandQuery, ReloadQuery
+from gslb.admin.request_schema import AcceptQuery, NodeCommandQuery, ReloadQuery, RevisionQuery
 from gslb.common.events import emit
+from gslb.common.remarks import Remark, as_remarks
 from gslb.config.files.revisions import AUTHOR_MAX
 from gslb.config.schema.config import Config
 from gslb.control.cluster.sync.outbox import Outbox
@@ -29,6 +30,7 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.shared_memory import REFUSED
 
 CHANGES_MAX = 50  # lines in a response
+REMARKS_MAX = 20_000  # two for each service of the largest configuration
 # Only this many requests of one identity may wait for a reload, so that it can still send others.
 RELOADS_MAX = 32
 NO_WORKERS = "a node with workers: 0 can't restart in place: stop it and start it again"
@@ -55,6 +57,8 @@ class ReloadApi(Component):
         api.change("POST", "/rollback", text, self._roll_back, self._preview_rollback)
         text = "Restart this node without losing a request"
         api.change("POST", "/restart", text, self._restart, self._preview_restart)
+        text = "The files of a revision with their secrets; only for those who may roll back"
+        api.get(REVISION, text, self._revision)
 
     async def _reload(self, request: web.Request, query: ReloadQuery) -> ReloadResult:
         """Respond with the result of a reload that reads the files after this request has arrived."""
@@ -78,9 +82,16 @@ class ReloadApi(Component):
         """Respond once the node uses the previous configuration."""
         # A stolen token must neither bring back other credentials, nor end the trial that revokes
         # it, not even through a local proxy.
-        if not request[FROM_OWN_HOST]:
-            raise ChangeRefused("this needs the deploy key, or root on the node's host", 403)
+        _require_own_host(request)
         return await self._rollout.roll_back(parse_names(query.accept), query.author[:AUTHOR_MAX])
+
+    def _revision(self, request: web.Request, query: RevisionQuery) -> ActiveConfig:
+        _require_own_host(request)
+        revision = self._rollout.plans.revisions.active
+        if query.which == "rollback":
+            revision = self._rollout.rollback_target()
+        is_bundle = bool(revision.manifest)
+        return ActiveConfig(self._context.node, revision.version, is_bundle, revision.packed)
 
     def _restart(self, query: NodeCommandQuery) -> Reply[RestartAccepted]:
         """Respond before the restart in place, which then increases `incarnation` in `/status`."""
@@ -119,7 +130,7 @@ class ReloadApi(Component):
         async with self._lock:
             try:
                 config, revision = await plans.read(saved)
-                changes = await asyncio.to_thread(describe_changes, plans, config)
+                changes = change_lines(await asyncio.to_thread(describe_changes, plans, config))
                 if accepted is not None and saved is None:
                     await rollout.check_files(config, revision, accepted)
             except ConfigError as error:
@@ -137,10 +148,20 @@ class ReloadApi(Component):
                 return ReloadPreview(
                     allowed=False, problems=_problems_for(request[IDENTITY], error)
                 )
-            changes = await asyncio.to_thread(describe_changes, plans, config)
+            effects = await asyncio.to_thread(describe_changes, plans, config)
             keys = await asyncio.to_thread(changed_settings, plans.config, config)
         changed = [f"changed: {key}" for key in keys[:CHANGES_MAX]]
-        return ReloadPreview(allowed=True, changes=[*changed, *changes])
+        return ReloadPreview(
+            allowed=True,
+            changes=[*change_lines(effects), *changed],
+            effects=effects,
+            settings=keys[:CHANGES_MAX],
+        )
+
+
+def _require_own_host(request: web.Request) -> None:
+    if not request[FROM_OWN_HOST]:
+        raise ChangeRefused("this needs the deploy key, or root on the node's host", 403)
 
 
 def _problems_for(caller: Identity, error: ConfigError) -> list[str]:
@@ -153,16 +174,23 @@ def _problems_for(caller: Identity, error: ConfigError) -> list[str]:
     ]
 
 
-def describe_changes(plans: Plans, config: Config) -> list[str]:
+def describe_changes(plans: Plans, config: Config) -> list[Remark]:
     """Return what a configuration changes for clients, and what needs a restart. It is slow."""
     notes = [f"{key} changed: nodes restart in place" for key in plans.needs_restart_for(config)]
     try:
         comparison = compare_config(plans.plan, config, plans.recent.sample())
     except GeoError as error:
-        return [*notes, f"the answers for clients can't be compared: {error}"]
-    routes = (finding.text for finding in lost_routes(plans.config, config))
-    texts = chain(routes, comparison.texts())
-    notes += islice(texts, CHANGES_MAX)
-    if more := sum(1 for _ in texts):
-        notes.append(f"and {more} more changes")
-    return notes
+        return as_remarks([*notes, f"the answers for clients can't be compared: {error}"])
+    routes = [finding.text for finding in lost_routes(plans.config, config)]
+    effects = as_remarks([*notes, *routes, *comparison.effects()])
+    if (more := len(effects) - REMARKS_MAX) > 0:
+        effects[REMARKS_MAX:] = [Remark("", f"and {more} more changes")]
+    return effects
+
+
+def change_lines(effects: Sequence[Remark]) -> list[str]:
+    """Return the first of these as lines of text."""
+    lines = list(map(str, effects[:CHANGES_MAX]))
+    if more := len(effects) - len(lines):
+        lines.append(f"and {more} more changes")
+    return lines

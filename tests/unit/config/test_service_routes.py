@@ -11,7 +11,7 @@ from gslb.cli.check import check
 from gslb.config.compile.fingerprints import fingerprints
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
-from gslb.config.validate.notes import notes
+from gslb.config.validate.notes import all_notes, notes
 from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.rollout.route_changes import region_changes
 from gslb.errors import ConfigError
@@ -166,7 +166,8 @@ def test_a_spare_pool_gets_no_implicit_route(tmp_path):
     """It may be the next version of the application."""
     config = config_of(tmp_path, service("app", f"auth: {SIGN_ON}, routes: [{{pool: app}}]"))
     assert router(config)("192.0.2.10") is None
-    unused = [note for note in notes(config) if note.startswith("west: no route or listener uses")]
+    noted = map(str, all_notes(config))
+    unused = [note for note in noted if note.startswith("west: no route or listener uses")]
     assert unused == [
         "west: no route or listener uses the pool web, so its servers get no requests"
     ]

@@ -5,6 +5,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from functools import partial
 
+from gslb.common.remarks import Remark, about
 from gslb.control.plans.comparison.answers import (
     Names,
     Recent,
@@ -13,8 +14,10 @@ from gslb.control.plans.comparison.answers import (
     answers,
     sample_size,
 )
+from gslb.edge.dns.hidden_names import hidden_names, names_beside
 from gslb.edge.dns.records import type_name
 from gslb.edge.dns.wire import AAAA, CNAME, A, decode_name, suffixes
+from gslb.edge.dns.zone_builder import wire_name
 from gslb.model import OverrideTarget, Plan, service_of
 from gslb.model.findings import ConfigFinding
 from gslb.steering.geo.locate import Locator
@@ -107,6 +110,7 @@ class Comparison:
         nameservers: The zones whose name servers change.
         added: By kind ("region", "zone" or "service"), the names that are new.
         removed: The same for the zones and services that are gone. What clients lose is in `lost`.
+        hidden: By name, the record that now keeps a wildcard service from answering for it.
     """
 
     moves: Mapping[str, tuple[Move, ...]]
@@ -118,6 +122,7 @@ class Comparison:
     nameservers: Mapping[str, NewAddresses] = field(default_factory=dict)
     added: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     removed: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    hidden: Mapping[str, str] = field(default_factory=dict)
 
     def __bool__(self) -> bool:
         return bool(
@@ -129,30 +134,31 @@ class Comparison:
             or self.nameservers
             or self.added
             or self.removed
+            or self.hidden
         )
 
-    def texts(self) -> Iterator[str]:
+    def effects(self) -> Iterator[Remark]:
         """Yield a short description of each change."""
-        for region in self.regions:
-            yield f"{region}: {REGION_REMOVED}"
+        yield from about(self.regions, REGION_REMOVED)
         for region, change in self.addresses.items():
-            yield f"{region}: {change}"
+            yield Remark(region, str(change))
         for zone, change in self.nameservers.items():
-            yield f"{zone}: {NEW_NAMESERVERS}: {change}"
-        for name, types in self.lost.items():
-            yield f"{name}: no longer answered for {', '.join(types)}"
-        for name in self.aliases:
-            yield f"{name}: {NO_ALIAS}"
+            yield Remark(zone, f"{NEW_NAMESERVERS}: {change}")
+        yield from self._unanswered()
+        yield from about(self.aliases, NO_ALIAS)
         for service, moves in self.moves.items():
-            yield f"{service}: {'; '.join(map(str, moves))}"
+            yield Remark(service, "; ".join(map(str, moves)))
         # These come last, because a preview shows only the first lines.
         for kind, names in self.removed.items():
-            yield from (f"{name}: this {kind} is removed" for name in names)
-        yield from self.added_texts()
-
-    def added_texts(self) -> Iterator[str]:
+            yield from about(names, f"this {kind} is removed")
         for kind, names in self.added.items():
-            yield from (f"{name}: this {kind} is new" for name in names)
+            yield from about(names, f"this {kind} is new")
+
+    def _unanswered(self) -> Iterator[Remark]:
+        for name, types in self.lost.items():
+            yield Remark(name, f"no longer answered for {', '.join(types)}")
+        for name, cause in self.hidden.items():
+            yield Remark(name, f"loses its addresses: {cause} hides the wildcard")
 
     def large_changes(self, moves_max: float) -> Iterator[ConfigFinding]:
         """Yield the changes that an operator must accept.
@@ -168,8 +174,8 @@ class Comparison:
         for zone, change in self.nameservers.items():
             if change.replaced:
                 yield _finding("new-nameservers", zone, f"{NEW_NAMESERVERS}: {change}")
-        for name, types in self.lost.items():
-            yield _finding("no-answer", name, f"no longer answered for {', '.join(types)}")
+        for remark in self._unanswered():
+            yield _finding("no-answer", remark.subject, remark.text)
         for name in self.aliases:
             yield _finding("alias-removed", name, NO_ALIAS)
 
@@ -208,9 +214,13 @@ def compare_plans(
 
     names_differ = _names_key(old) != _names_key(new)
 
-    # Only a zone whose records have changed can lose names, so skip the others.
+    # Only a zone whose records have changed can lose names, so skip the others. But whether a
+    # new service hides a name from a wildcard depends on the records that are already there.
     unchanged = set()
-    if old.zones.keys() == new.zones.keys():
+    may_hide = new.services.keys() - old.services.keys() and any(
+        name[0] == "*" for name in old.services
+    )
+    if old.zones.keys() == new.zones.keys() and not may_hide:
         unchanged = {
             name for name, zone in new.zones.items() if zone.image == old.zones[name].image
         }
@@ -258,7 +268,20 @@ def compare(old: SampleAnswers, new: SampleAnswers) -> Comparison:
         nameservers=dict(_new_addresses(old.nameservers, new.nameservers)),
         added=_only_in(new, old),
         removed=removed,
+        hidden=_newly_hidden(old, new),
     )
+
+
+def _newly_hidden(old: SampleAnswers, new: SampleAnswers) -> dict[str, str]:
+    """Return the names that a wildcard service stops answering for, each with the cause."""
+    origins = set(map(wire_name, new.nameservers))
+    services = set(old.hosts.values()) & set(new.hosts.values())
+    wildcards = [wire_name(name) for name in services if name[0] == "*"]
+    wildcards = [name for name in wildcards if not origins.isdisjoint(suffixes(name))]
+    existed = names_beside(wildcards, old.names)
+    beside = names_beside(wildcards, new.names)
+    created = {name: owner for name, owner in beside.items() if name not in existed}
+    return {one.name: one.cause for one in sorted(hidden_names(created, new.names))}
 
 
 def _only_in(sample: SampleAnswers, other: SampleAnswers) -> dict[str, tuple[str, ...]]:

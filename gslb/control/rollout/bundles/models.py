@@ -7,6 +7,7 @@ from typing import Annotated
 from annotated_types import MaxLen
 from pydantic import Strict, StrictStr, StringConstraints
 
+from gslb.common.remarks import Remark
 from gslb.common.report_fields import ReportField, declare_field
 from gslb.config.files.bundle import MANIFEST_MAX
 from gslb.control.rollout.models import RegionChanges, Text
@@ -61,3 +62,8 @@ class BundlePreview:
     affects_regions: Annotated[bool, doc("whether a node of a region must try it")] = False
     regions: RegionChanges = field(default_factory=RegionChanges)
     packed: Annotated[str, doc("the compressed texts, if the request had only their digest")] = ""
+    is_active: Annotated[bool, doc("whether it is the version in use, which changes nothing")] = (
+        False
+    )
+    effects: Annotated[Sequence[Remark] | None, doc("`changes`, by subject")] = None
+    new_notes: Annotated[Sequence[Remark] | None, doc("`notes`, by subject")] = None

@@ -85,7 +85,7 @@ def test_a_region_without_the_requirement_is_noted(tmp_path):
 
 def test_requests_that_fall_through_at_other_listeners_are_noted(tmp_path):
     def is_noted(*routes):
-        notes = region_notes(check(tmp_path, [STRICT, PLAIN], routes))
+        notes = map(str, region_notes(check(tmp_path, [STRICT, PLAIN], routes)))
         return any("serves all its paths without one" in note for note in notes)
 
     admin = PROTECTED | {"match": {"listener": "staff", "path": "/admin/*"}}

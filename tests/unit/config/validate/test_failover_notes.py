@@ -2,6 +2,7 @@
 
 import pytest
 
+from gslb.common.remarks import grouped
 from gslb.config.validate.notes import added_notes
 from tests.support.config.config_files import EAST, changed, loaded
 
@@ -21,7 +22,7 @@ def check(tmp_path):
         before = loaded(tmp_path)
         added = added_notes(before, loaded(tmp_path, {"gslb.yaml": cluster, "east.yaml": east}))
         # If east has only TCP pools, west can't forward HTTP requests there.
-        return [note for note in added if not note.startswith("west: requests for unlisted")]
+        return grouped(note for note in added if not note.text.startswith("requests for unlisted"))
 
     return run
 

@@ -18,7 +18,7 @@ MOVED = "old.example.com", "redirect: {to: '{scheme}://www.example.com{path}?{qu
 
 def notes_of(folder, **files):
     write(folder, {**FILES, **{f"{name}.yaml": text for name, text in files.items()}})
-    return list(region_notes(load(folder, environment={"KEY": "x" * 40})))
+    return list(map(str, region_notes(load(folder, environment={"KEY": "x" * 40}))))
 
 
 def in_east(old, new):

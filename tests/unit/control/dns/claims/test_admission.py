@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.config.compile.plan import compile_plan
-from gslb.config.validate.notes import notes
+from gslb.config.validate.notes import all_notes
 from gslb.control.dns.claims.admission import Admission, merge_namespaces
 from gslb.control.dns.claims.codec import summarize
 from gslb.control.dns.claims.models import Backend, Claim
@@ -128,7 +128,7 @@ def test_only_the_last_labels_of_a_deep_host_are_examined(admission, monkeypatch
 def test_check_notes_the_services_that_every_namespace_may_claim(tmp_path):
     trusting = '  all.example.com: {regions: [west], from: kubernetes, namespaces: ["*"]}\n'
     config = loaded(tmp_path, with_services(SERVICES + trusting))
-    noted = [note.split()[0] for note in notes(config) if "`namespaces`" in note]
+    noted = [note.subject for note in all_notes(config) if "`namespaces`" in note.text]
     assert noted == ["*.east.example.com", "*.vm.example.com"]
 
 

@@ -57,6 +57,10 @@ def accepted(comparison, moves_max=0.2):
     return [finding.name.partition("/")[2] for finding in comparison.large_changes(moves_max)]
 
 
+def texts(comparison):
+    return list(map(str, comparison.effects()))
+
+
 def test_equal_plans_change_nothing():
     difference = changes(plan(records={b"": [TXT]}), plan(records={b"": [TXT]}))
     assert not difference
@@ -213,12 +217,12 @@ def test_all_changes_have_a_text_each():
     old = plan(records={b"\4mail": [A], b"": [TXT]})
     moved = replace(EU, ipv4=("192.0.2.9",))
     new = plan(Failover(("us",)), regions=(moved, US), records={b"": [TXT]})
-    address, expected, move = changes(old, new).texts()
+    address, expected, move = texts(changes(old, new))
     assert address == "eu: its clients would get 192.0.2.9 instead of 192.0.2.1"
     assert expected == "mail.example.com: no longer answered for A"
     assert move.startswith("www.example.com: eu → us an estimated 100.0%")
-    assert list(changes(old, old).texts()) == []
-    assert next(changes(old, plan(regions=(US,))).texts()) == "eu: this region is removed"
+    assert texts(changes(old, old)) == []
+    assert texts(changes(old, plan(regions=(US,))))[0] == "eu: this region is removed"
 
 
 def test_new_addresses_of_one_service_need_confirmation():
@@ -268,7 +272,7 @@ def test_changes_of_name_servers_and_child_zones(tmp_path, before, after, to_acc
         plans.append(compile_plan(loaded(tmp_path, files), generation=1, region=None, geo=None))
     difference = changes(*plans)
     assert difference
-    assert len(list(difference.texts())) == 1
+    assert len(texts(difference)) == 1
     assert accepted(difference) == to_accept
 
     old, new = (
@@ -293,12 +297,12 @@ def test_services_zones_and_regions_that_come_or_go_are_named():
     large = replace(large, regions={"eu": EU, "us": US})
     grown = changes(small, large)
     assert grown
-    assert list(grown.texts()) == [
+    assert texts(grown) == [
         "us: this region is new",
         "example.com: this zone is new",
         "shop.example.com: this service is new",
     ]
     assert accepted(grown) == []
     assert {"example.com: this zone is removed", "shop.example.com: this service is removed"} < set(
-        changes(large, small).texts()
+        texts(changes(large, small))
     )
