@@ -48,7 +48,7 @@ def test_it_tells_what_changes_and_fails_after_a_mistake(job, tmp_path):
     file.set("services/www.example.com/steering", [{"failover": {"order": ["us-east"]}}])
     succeeded, output = job()
     assert succeeded == 2, output
-    assert re.search(r"www\.example\.com\s+eu-west\s+us-east", output), output
+    assert re.search(r"(?s)www\.example\.com: .*eu-west\s+→\s+us-east", output), output
     file.set("services/www.example.com/steering", ["nearst"])
     succeeded, output = job()
     assert succeeded == 0 and "did you mean 'nearest'?" in output, output
