@@ -36,7 +36,7 @@ zones:
     ttl: 1h                      # the default for records without a TTL
     records:                     # ordinary records; more of them in an RFC 1035 master file by `file:`
       - {name: "@", type: MX, data: "10 mail"}
-      - {name: "@", type: TXT, data: '"v=spf1 mx -all"'}
+      - {name: "@", type: TXT, data: "v=spf1 mx -all"}
       - {name: "@", type: CAA, data: '0 issue "letsencrypt.org"'}
       - {name: mail, type: A, data: 192.0.2.25}
       - {name: mail, type: AAAA, data: "2001:db8:1::25"}

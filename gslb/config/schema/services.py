@@ -466,7 +466,10 @@ class RecordSection(Section):
         None, description="how long resolvers may cache it; default: the zone's `ttl`"
     )
     data: Annotated[str, MinLen(1), MaxLen(RDATA_MAX)] = Field(
-        description="its data as in a zone file (RFC 1035 §5.1): `10 mail` for an MX"
+        description=(
+            "its data as in a zone file (RFC 1035 §5.1): `10 mail` for an MX; a TXT value needs no "
+            "quotes"
+        )
     )
 
 

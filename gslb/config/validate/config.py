@@ -23,6 +23,7 @@ from gslb.config.schema.plugins import KeyPath, suggest
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.services import ServiceSection
 from gslb.config.validate.acme import check_acme
+from gslb.config.validate.record_targets import check_record_targets
 from gslb.config.validate.restrictions import check_restrictions, check_secondaries
 from gslb.config.validate.routes import check_routes, parts_with_access_rules
 from gslb.config.validate.service_routes import check_service_routes
@@ -93,6 +94,7 @@ def check_all(
 
     images, notes = check_zones(main, cluster, texts, zones, has_front_door=has_front_door(cluster))
     config = _build_config(cluster, regions, images, notes)
+    check_record_targets(main.document, config)
     check_restrictions(main.document, config)
     check_acme(main.document, config)
 

@@ -29,7 +29,7 @@ from gslb.config.validate.urls import (
     redirect_notes,
 )
 from gslb.config.validate.wildcards import hidden_name_notes
-from gslb.edge.dns.records import tokens, type_name
+from gslb.edge.dns.records import type_name
 from gslb.edge.dns.wire import ALIAS, CNAME, HTTPS, MX, NS, SRV, SVCB, encode_name, name_text
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import ZoneImage
@@ -100,7 +100,6 @@ def all_notes(config: Config) -> list[Remark]:
         *_note_unencrypted_failover(config),
         *_note_https_records(config),
         *_note_address_hints(config, plan),
-        *_note_unquoted_txt(config),
         *_note_missing_targets(config, plan),
         *hidden_name_notes(plan),
         *_note_public_names(config, plan),
@@ -482,22 +481,6 @@ def _note_untrusted_proxies(config: Config) -> Iterator[Remark]:
                 "TLS, list its addresses in `balancer.trusted_proxies`: otherwise servers see one "
                 "client, without TLS",
             )
-
-
-def _note_unquoted_txt(config: Config) -> Iterator[str]:
-    """Note unquoted TXT records: each word is a string, and SPF joins them without spaces."""
-    for origin, zone in config.zones.items():
-        for record in zone.records:
-            if (
-                record.type == "TXT"
-                and '"' not in record.data
-                and len(list(tokens(record.data.strip()))) > 1
-            ):
-                quoted = record.data.strip().replace("'", "''")
-                yield (
-                    f"{absolute(record.name, origin)}: each word of the TXT record is a string of "
-                    f"its own, and readers join them without spaces. Write data: '\"{quoted}\"'"
-                )
 
 
 def _note_missing_targets(config: Config, plan: Plan) -> Iterator[str]:

@@ -28,7 +28,7 @@ from gslb.config.files.zone_names import (
 from gslb.config.schema.cluster import ClusterFile, ZoneSection
 from gslb.config.schema.plugins import KeyPath, suggest
 from gslb.edge.dns.master_file import MasterFileReader
-from gslb.edge.dns.records import NAME_FIELDS, parse_record, tokens
+from gslb.edge.dns.records import TEXT_TYPES, is_partly_quoted, parse_record, target_names
 from gslb.edge.dns.zone_builder import RecordConflict, ZoneBuilder, wire_name
 from gslb.errors import ConfigProblem
 from gslb.model import SharedBytes
@@ -44,8 +44,8 @@ EXAMPLES = {
     "MX": "10 mail",
     "NS": "ns1.example.net.",
     "SRV": "10 5 5060 sip",
-    "TXT": "'\"v=spf1 -all\"'",
 }
+TEXT_REMEDY = 'write the value without quotes, and \\" for a quote in it; or quote each string'
 
 
 def check_zones(
@@ -155,6 +155,12 @@ def _encodable_nameservers(zone: ZoneSection, origin: str) -> dict[str, tuple[st
     return {host: glue for host, glue in servers.items() if len(host) <= HOST_NAME_MAX}
 
 
+def _data_remedy(kind: str) -> str:
+    if kind in TEXT_TYPES:
+        return TEXT_REMEDY
+    return "write it as in a zone file" + (f": {EXAMPLES[kind]}" if kind in EXAMPLES else "")
+
+
 class ZoneCheck:
     """Checks one zone, and builds its image.
 
@@ -194,6 +200,7 @@ class ZoneCheck:
         """Return the zone's image. If the zone has errors, report them and return an empty one."""
         self._check_nameservers()
         self._check_repeated_zone()
+        self._check_quotes()
         files = self._open_files(self._zone.file) if self._zone.file is not None else None
 
         # Building an image is slow, so reuse one that was built from the same sources.
@@ -203,6 +210,7 @@ class ZoneCheck:
             return cached
 
         builder = ZoneBuilder(self._origin, self._nameservers, int(self._zone.ttl), self._steered)
+        earlier_tolerated = len(self._document.tolerated)
         self._add_inline(builder)
         if files is not None:
             self._add_files(builder, files)
@@ -216,7 +224,8 @@ class ZoneCheck:
             except RecordConflict as error:
                 self._document.add_at(self._path, str(error), error.remedy)
             else:
-                if cache is not None:
+                # The next load must report the same errors, which a cached image would hide.
+                if cache is not None and len(self._document.tolerated) == earlier_tolerated:
                     cache.put(key, image)
                 return image
         return SharedBytes(b"")
@@ -293,13 +302,21 @@ class ZoneCheck:
             yield ("nameservers", name), name
         for index, record in enumerate(self._zone.records):
             yield ("records", index, "name"), record.name
-            if positions := NAME_FIELDS.get(record.type):
-                for position, token in enumerate(tokens(record.data)):
-                    if position in positions and token["text"]:
-                        yield ("records", index, "data"), token["text"].strip('"').lower()
+            for name in target_names(record.type, record.data):
+                yield ("records", index, "data"), name
         for index, key in enumerate(self._zone.updates):
             for position, name in enumerate(key.names):
                 yield ("updates", index, "names", position), name
+
+    def _check_quotes(self) -> None:
+        """Report texts whose quotes may be part of the value, or enclose some of its strings."""
+        for index, record in enumerate(self._zone.records):
+            if record.type in TEXT_TYPES and is_partly_quoted(record.data):
+                self._document.tolerate(
+                    (*self._path, "records", index, "data"),
+                    "only a part of this text is in quotes, so its other spaces are lost",
+                    TEXT_REMEDY,
+                )
 
     def _add_inline(self, builder: ZoneBuilder) -> None:
         """Add the records that are written in ``gslb.yaml``."""
@@ -315,12 +332,13 @@ class ZoneCheck:
             try:
                 builder.add(parse_record(record, self._origin))
             except RecordConflict as error:
-                self._document.add_at(path, str(error), error.remedy)
+                # For 0.4.0, a text with spaces differed from the same text in quotes.
+                if error.note and record.type in TEXT_TYPES:
+                    self._document.tolerate(path, str(error), error.remedy)
+                else:
+                    self._document.add_at(path, str(error), error.remedy)
             except ValueError as error:
-                example = f": {EXAMPLES[record.type]}" if record.type in EXAMPLES else ""
-                self._document.add_at(
-                    (*path, "data"), str(error), f"write it as in a zone file{example}"
-                )
+                self._document.add_at((*path, "data"), str(error), _data_remedy(record.type))
 
     def _open_files(self, name: str) -> ZoneFiles | None:
         """Open the zone's files. If the master file is unreadable, report it and return None."""

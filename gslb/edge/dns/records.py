@@ -50,6 +50,10 @@ NAME_FIELDS = {
 }
 # This token introduces data in hexadecimal digits (RFC 3597 §5).
 GENERIC = r"\#"
+# The types whose data is a list of strings, which readers join without spaces (RFC 7208 §3.3).
+TEXT_TYPES = frozenset({"SPF", "TXT"})
+STRING_BYTES_MAX = 255  # RFC 1035 §3.3
+RDATA_BYTES_MAX = 65_535
 # The types whose data is one domain name.
 _SINGLE_NAME_TYPES = frozenset({NS, CNAME, PTR, DNAME, ALIAS})
 # How many fields the data of a type has in a master file, if that number is fixed.
@@ -67,6 +71,8 @@ TOKEN = re.compile(
     re.ASCII,
 )
 _ESCAPED = re.compile(r"\\(\d{3}|.)", re.ASCII)
+# One line, in which each quote is escaped and each escape is complete.
+_has_no_quotes = re.compile(r'(?:\\.|[^"\\\n])++').fullmatch
 _OCTET = r"(?:25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)"
 _IPV4 = re.compile(rf"{_OCTET}(?:\.{_OCTET}){{3}}", re.ASCII).fullmatch
 _NON_ASCII = re.compile("[\x80-\xff]")
@@ -119,7 +125,8 @@ def type_name(number: int) -> str:
 def parse_record(record: Record, origin: str) -> RR:
     """Convert a record of the zone `origin` to wire form.
 
-    The record's owner must be absolute.
+    The record's owner must be absolute. Its data is read as in a master file, except for a text
+    without quotes. That is one value with its spaces and semicolons, as providers print it.
 
     Raises:
         ValueError: The record is invalid.
@@ -129,11 +136,39 @@ def parse_record(record: Record, origin: str) -> RR:
         raise ValueError(f"the TTL {record.ttl_s} is not between 0 and {TTL_MAX_S}")
 
     kind = type_number(record.type)
-    # The tokenizer expects one character for each byte, so spell out UTF-8 sequences.
-    text = record.data.strip().encode().decode("latin-1")
-    fields = [_token_text(match) for match in tokens(text)]
-    rdata = encode_rdata(kind, fields, encode_name(origin.rstrip(".") + "."))
+    data = record.data.strip()
+    if type_name(kind) in TEXT_TYPES and _is_one_value(data):
+        rdata = _split_into_strings(_unquoted(_as_bytes(data.replace("\xa0", " "))))
+    else:
+        fields = [_token_text(match) for match in tokens(_as_bytes(data))]
+        rdata = encode_rdata(kind, fields, encode_name(origin.rstrip(".") + "."))
+    if len(rdata) > RDATA_BYTES_MAX:
+        raise ValueError(f"the data has {len(rdata):,} bytes, and the limit is {RDATA_BYTES_MAX:,}")
     return RR(owner, kind, record.ttl_s, rdata)
+
+
+def is_partly_quoted(data: str) -> bool:
+    """Return whether the data of a text record has quotes, but also words outside of them."""
+    if _has_no_quotes(data.strip()):
+        return False
+    words = [match["text"] for match in tokens(_as_bytes(data.strip()))]
+    return len(words) > 1 and all(words) and not all(word[0] == '"' for word in words)
+
+
+def _is_one_value(data: str) -> bool:
+    return _has_no_quotes(data) is not None and data.split(maxsplit=1)[0] != GENERIC
+
+
+def _as_bytes(text: str) -> str:
+    """Spell out UTF-8 sequences, so that each character is one byte."""
+    return text.encode().decode("latin-1")
+
+
+def _split_into_strings(value: bytes) -> bytes:
+    """Encode a text of any length. A cut may fall within a character, since readers join bytes."""
+    starts = range(0, len(value), STRING_BYTES_MAX)
+    strings = (value[start : start + STRING_BYTES_MAX] for start in starts)
+    return b"".join(bytes((len(string),)) + string for string in strings)
 
 
 def tokens(text: str) -> Iterator[re.Match[str]]:
@@ -144,11 +179,21 @@ def tokens(text: str) -> Iterator[re.Match[str]]:
         offset = match.end()
 
 
+def target_names(kind: str, data: str) -> Iterator[str]:
+    """Yield the domain names in a record's data as they are written, but in lower case."""
+    if positions := NAME_FIELDS.get(kind):
+        for position, token in enumerate(tokens(data.strip())):
+            if position in positions and token["text"]:
+                yield token["text"].strip('"').lower()
+
+
 def _token_text(match: re.Match[str]) -> str:
+    if match["mark"] == "\n":
+        raise ValueError("the data has a line break")
+    if match["bad"] == "\\":
+        raise ValueError("a backslash ends the line: write \\\\ for the character itself")
     if match["text"] is None:
-        raise ValueError(
-            f'{(match["mark"] or match["bad"])!r} must be in double quotes: write "v=DKIM1; p=…"'
-        )
+        raise ValueError(f"{(match['mark'] or match['bad'])!r} must be in double quotes")
     return match["text"]
 
 
@@ -224,7 +269,7 @@ def _unquoted(token: str) -> bytes:
 
 def _character_string(token: str) -> bytes:
     text = _unquoted(token)
-    if len(text) > 255:
+    if len(text) > STRING_BYTES_MAX:
         raise ValueError(
             f"a string of {len(text)} bytes is over 255: write it as several quoted strings"
         )

@@ -155,23 +155,6 @@ def test_regions_that_get_requests_in_clear(tmp_path, url, region_failover, expe
 
 
 @pytest.mark.parametrize(
-    ("data", "right"),
-    [
-        ("v=spf1 mx -all", """data: '"v=spf1 mx -all"'"""),
-        ("it's  fine", """data: '"it''s  fine"'"""),
-        ("v=spf1", ""),
-        ("'\"v=spf1 mx -all\"'", ""),
-        ('\'"path=/" "u=guest"\'', ""),
-    ],
-)
-def test_texts_that_are_served_in_pieces(tmp_path, data, right):
-    record = f"    records:\n      - {{name: shop, type: TXT, data: {data}}}\n"
-    messages = notes_of(tmp_path, gslb=CLUSTER.replace("    records:\n", record, 1))
-    assert [note.partition(":")[0] for note in messages] == ["shop.example.com"] * bool(right)
-    assert all(note.endswith(f"Write {right}") for note in messages)
-
-
-@pytest.mark.parametrize(
     ("kind", "data", "target"),
     [
         ("MX", "10 mail.example.com", "mail.example.com."),

@@ -58,9 +58,9 @@ def test_rdata_is_what_dnspython_makes_of_it(kind, data):
         ("MX", "ten mail", "ten"),
         ("CNAME", "a..b", "empty label"),
         ("CNAME", "x" * 64, "longer than 63"),
-        ("TXT", "v=DKIM1; p=x", "double quotes"),
+        ("TXT", 'v=DKIM1; p="x"', "double quotes"),
         ("TXT", '"open', "double quotes"),
-        ("TXT", "x" * 256, "over 255"),
+        ("TXT", f'"{"x" * 256}"', "over 255"),
         ("SRV", "0 5 sip", "4 fields"),
         ("CAA", "999 issue x", "CAA"),
         ("TLSA", "3 1 1 zz", "TLSA"),
@@ -91,3 +91,56 @@ def test_any_text_is_a_record_or_a_value_error(kind, data):
         assert str(error)  # noqa: PT017 - both ways are fine, nothing else is
     else:
         dns.rdata.from_wire(1, rr.type, rr.rdata, 0, len(rr.rdata))
+
+
+def strings_of(data, kind="TXT"):
+    rr = parse_record(Record("example.com", kind, 60, data), "example.com")
+    return list(dns.rdata.from_wire(1, rr.type, rr.rdata, 0, len(rr.rdata)).strings)
+
+
+@pytest.mark.parametrize("kind", ["TXT", "SPF"])
+@pytest.mark.parametrize(
+    ("data", "strings"),
+    [
+        ("v=spf1 include:_spf.example.net -all", [b"v=spf1 include:_spf.example.net -all"]),
+        (" two  spaces (and more)\n", [b"two  spaces (and more)"]),
+        ("v=DMARC1; p=none;", [b"v=DMARC1; p=none;"]),
+        (r"v=DMARC1\; p=none\059", [b"v=DMARC1; p=none;"]),
+        (r"say \"hi\" to a\\b", [rb'say "hi" to a\b']),
+        ("v=spf1\xa0-all", [b"v=spf1 -all"]),
+        ("voilà, grüße", ["voilà, grüße".encode()]),
+        ("x" * 255, [b"x" * 255]),
+        ("x" * 254 + r"\;\;", [b"x" * 254 + b";", b";"]),
+        ("ü" * 128, ["ü".encode() * 127 + b"\xc3", b"\xbc"]),
+        ("k=rsa; p=" + "A" * 736, [b"k=rsa; p=" + b"A" * 246, b"A" * 255, b"A" * 235]),
+        ('"a b" "c"', [b"a b", b"c"]),
+        (r"\# 4 0161 0162", [b"a", b"b"]),
+        (r"\#1 fan", [b"#1 fan"]),
+    ],
+)
+def test_a_text_without_quotes_is_one_value(kind, data, strings):
+    assert strings_of(data, kind) == strings
+
+
+@pytest.mark.parametrize(
+    ("data", "message"),
+    [
+        ("p=AAAA\nBBBB", "line break"),
+        ("C:\\", "backslash"),
+        (r"a \999", "not a byte"),
+        ('5" disk', "double quotes"),
+        ("x" * 65_280, "the limit is 65,535"),
+    ],
+    ids=lambda value: value[:20],
+)
+def test_invalid_texts(data, message):
+    with pytest.raises(ValueError, match=message):
+        strings_of(data)
+
+
+def test_a_word_keeps_the_quotes_of_its_value():
+    assert strings_of('key="a b"') == [b'key="a b"']
+
+
+def test_the_longest_text():
+    assert len(b"".join(strings_of("x" * 65_279))) == 65_279
