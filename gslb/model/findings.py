@@ -42,6 +42,12 @@ def parse_names(text: str) -> frozenset[str]:
     return frozenset(name for part in text.split(",") if (name := part.strip()))
 
 
+def path_parts(label: str) -> list[str]:
+    """Return a route's path as parts of a finding's name, so that `/admin/*` stays readable."""
+    parts = label.split("/")[1:]
+    return parts if label.startswith("/") and all(parts) else [label]
+
+
 def is_accepted(name: str, accepted: Collection[str]) -> bool:
     """Return whether an operator has accepted this name, or its first parts."""
     parts = name.split("/")

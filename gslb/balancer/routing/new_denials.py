@@ -1,4 +1,4 @@
-"""Tells which of gslb's own 403 and 404 responses, and which challenges, are due to a revision that is on trial.
+"""Tells which of gslb's own refusals and challenges are due to a revision that is on trial.
 
 For example, the confirmed revision denies /admin, and a new one has a wrong `allow` for all paths.
 The 403 for /orders is then a new denial. That for /admin isn't, so a client can't make a revision
@@ -6,17 +6,37 @@ look bad by asking for it. Only routes and access rules are evaluated, so limits
 
 A challenge is new only if the request needed no login before. So a wrong password for a path that
 has always had one doesn't count either.
+
+A *guard* is a route with `allow`, `deny`, a client certificate, a login or a 4xx response. A denial
+names its guard by the route's path, and never by that of the request, which the client chooses.
 """
 
+from collections import defaultdict
 from collections.abc import Mapping
+from dataclasses import replace
 from http import HTTPStatus
+from typing import NamedTuple
 
 from gslb.balancer.routing.access import AccessControl
+from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.routing.router import Router
 from gslb.http.request import Request
-from gslb.model import Address, Balancer, Route
+from gslb.model import Address, Balancer, Plan, Respond, Route
 
 DENIALS = frozenset({HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND})
+# This field marks the 404 with which the routes of a service end, for all that they leave over.
+_NO_ROUTE = "X-Gslb-Error", "no_route"
+
+
+class Denial(NamedTuple):
+    """The refusal of a request.
+
+    Attributes:
+        guard: The `path_label` of the route that refuses it. None if the balancer's own rule does,
+            or if it has no route.
+    """
+
+    guard: str | None
 
 
 class NewDenials:
@@ -28,7 +48,7 @@ class NewDenials:
         compiled = {key: _Rules(one) for key, one in distinct.items()}
         self._references = {service: compiled[id(one)] for service, one in references.items()}
 
-    def includes(
+    def find(
         self,
         service: str,
         request: Request,
@@ -36,37 +56,70 @@ class NewDenials:
         *,
         has_certificate: bool,
         is_challenge: bool = False,
-    ) -> bool:
-        """Whether the balancer denies or challenges a request that the reference would have let through."""
+    ) -> Denial | None:
+        """Return the denial or challenge of a request, if the reference would have let it through."""
         reference = self._references.get(service)
-        if reference is None or reference.denies(request, client, has_certificate):
-            return False
+        if reference is None or reference.denial(request, client, has_certificate):
+            return None
         if is_challenge:
-            return not reference.needs_login(request)
-        return self._own.denies(request, client, has_certificate)
+            return None if reference.challenge(request) else self._own.challenge(request)
+        return self._own.denial(request, client, has_certificate)
 
 
 class _Rules:
     def __init__(self, balancer: Balancer) -> None:
-        self._router = Router(balancer.routes, balancer.routes)
-        self._access = AccessControl(balancer, ())
+        # Routes may share a login. With a copy for each, a login tells which route demands it.
+        routes = tuple(map(_with_own_login, balancer.routes))
+        self._paths = {id(one.access.auth): one.path_label for one in routes if one.access.auth}
+        self._router = Router(routes, routes)
+        self._access = AccessControl(replace(balancer, routes=routes), ())
 
-    def denies(self, request: Request, client: Address, has_certificate: bool) -> bool:
+    def denial(self, request: Request, client: Address, has_certificate: bool) -> Denial | None:
         route = self._router.choose(request)
-        if route is None or route.refuses_all:
-            return True
-        return bool(self._access.refusal(route, request, client, has_certificate=has_certificate))
+        if route is None:
+            return Denial(None)
+        if refusal := self._access.refusal(route, request, client, has_certificate=has_certificate):
+            return Denial(None if refusal.route is None else refusal.route.path_label)
+        if route.refuses_all:
+            return Denial(route.path_label if _is_guard(route) else None)
+        return None
 
-    def needs_login(self, request: Request) -> bool:
+    def challenge(self, request: Request) -> Denial | None:
         route = self._router.choose(request)
-        return route is not None and bool(self._access.logins(route, request))
+        logins = [] if route is None else self._access.logins(route, request)
+        return Denial(self._paths.get(id(logins[0]))) if logins else None
+
+
+def _with_own_login(route: Route) -> Route:
+    auth = route.access.auth
+    return replace(route, access=replace(route.access, auth=replace(auth))) if auth else route
+
+
+def _is_guard(route: Route) -> bool:
+    return route.is_restricted and not (
+        isinstance(route.action, Respond) and _NO_ROUTE in route.action.fields
+    )
+
+
+def _settings(route: Route) -> object:
+    """Return all that decides which requests a route denies."""
+    match = route.hosts, route.path, route.pattern, route.methods, route.conditions
+    return match, route.access, route.refuses_all
 
 
 def may_deny_others(old: Balancer, new: Balancer) -> bool:
     """Whether two balancers differ in any setting that decides which requests are denied."""
+    return (old.access, *map(_settings, old.routes)) != (new.access, *map(_settings, new.routes))
 
-    def settings(route: Route) -> object:
-        match = route.hosts, route.path, route.pattern, route.methods, route.conditions
-        return match, route.access, route.refuses_all
 
-    return (old.access, *map(settings, old.routes)) != (new.access, *map(settings, new.routes))
+def new_guards(plan: Plan, references: Mapping[str, Balancer]) -> dict[str, list[str]]:
+    """Return by service the paths of a region's guards that the service's reference lacks."""
+    assert plan.balancer is not None
+    distinct = {id(one): one for one in references.values()}
+    known = {key: set(map(_settings, one.routes)) for key, one in distinct.items()}
+    paths = defaultdict[str, list[str]](list)
+    for route, services in zip(plan.balancer.routes, PoolServices.of(plan).by_route, strict=True):
+        for service in services if _is_guard(route) else ():
+            if service in references and _settings(route) not in known[id(references[service])]:
+                paths[service].append(route.path_label)
+    return dict(paths)

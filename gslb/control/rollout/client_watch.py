@@ -5,7 +5,8 @@ clearly above the baseline. If they stay so until 14 s, the trial fails. If they
 then, it goes on, and passes after 60 s.
 
 A 403 or 404 may be just what a client always got. So if routes or access rules change, workers also get
-*reference rules*, normally those of the confirmed revision, to tell which denials are new.
+*reference rules*, normally those of the confirmed revision, to tell which denials are new, and which
+guard has caused each.
 
 A region that joins a service is watched more than once. If virginia joins www, its nodes must pass
 before any edge sends them clients of www. So they watch again after each wave of edges, until they
@@ -16,11 +17,12 @@ their errors when they staged the revision.
 import contextlib
 import math
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import cache
+from typing import NamedTuple
 
-from gslb.balancer.routing.new_denials import may_deny_others
+from gslb.balancer.routing.new_denials import may_deny_others, new_guards
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.revisions import Baseline, CandidateRevision
@@ -48,6 +50,21 @@ FINDING_MIN_S = 4.0
 TTL_MAX_S = 60.0  # with a longer TTL, the clients whose answers expire first must suffice
 
 
+class _Comparison(NamedTuple):
+    """How the rules of a candidate differ from those that are known to work.
+
+    Attributes:
+        references: `Plan.reference_rules`; empty at an edge.
+        guards: By service, the paths of its new guards. At an edge, those of any one region.
+    """
+
+    references: Mapping[str, Balancer]
+    guards: Mapping[str, Sequence[str]]
+
+
+_NO_DIFFERENCE = _Comparison({}, {})
+
+
 class ClientWatch:
     """The rollout calls `watch` with each revision, and `follow` and `update` during a trial.
 
@@ -70,9 +87,10 @@ class ClientWatch:
         self._baseline = Baseline()
         self._since = -math.inf  # the votes before this time are about another revision
         self._until: float | None = None  # the end of the watch, while it lasts
-        self._found_at: dict[str, float] = {}  # by the name of a finding
+        self._found_at: dict[str, float] = {}  # by the subject of a finding
         self._confirmed_levels: Mapping[str, ErrorLevel] = {}  # before the last trial
-        self._references: Mapping[str, Balancer] | None = None  # None until they are compiled
+        self._comparison: _Comparison | None = None  # None until it is compiled
+        self._has_new_references = False
         self.has_too_few = False
         self.seen: SeenTraffic | None = None
         self.watched_edges: int | None = 0
@@ -129,7 +147,7 @@ class ClientWatch:
 
     def confirm(self) -> None:
         """Forget the levels of the revision that was confirmed until now, and its rules."""
-        self._references = None
+        self._comparison = None
         self._plans.set_reference_rules({})
         self._votes.counter = None
         self._confirmed_levels = {}
@@ -139,7 +157,7 @@ class ClientWatch:
 
     def watch(self, baseline: Baseline, now: float) -> None:
         """Start to watch, just before a revision is applied."""
-        self._references = None
+        self._comparison = None
         self._votes.counter = None
         self.seen = None
         self.watched_edges = 0
@@ -160,30 +178,28 @@ class ClientWatch:
     ) -> None:
         """Give the workers the reference rules, and watch again if more edges use the candidate."""
         plans = self._plans
-        references = self._references
-        needs_them = self._baseline.served and self._baseline.watch_s
-        if references is None and needs_them:
-            references = {}
+        comparison = self._comparison
+        baseline = self._baseline
+        if comparison is None and baseline.watch_s and (baseline.served or baseline.errors):
+            comparison = _NO_DIFFERENCE
             with contextlib.suppress(ConfigError):  # a file may be gone after a restart in place
                 old = await config_of(plans.revisions.confirmed)
-                references = await plans.in_thread(lambda: self._compile(candidate, old))
+                comparison = await plans.in_thread(lambda: self._compare(candidate, old))
+            self._has_new_references = bool(comparison.references)
         if plans.revisions.on_trial:
-            self._references = references
-            plans.set_reference_rules(references or {})
+            self._comparison = comparison
+            plans.set_reference_rules((comparison or _NO_DIFFERENCE).references)
 
         if self.is_watching or self.watched_edges in {None, len(candidate.edges)}:
             return
-        if (baseline := self._baseline_of_peers(candidate, now)) is not None:
+        if (of_peers := self._baseline_of_peers(candidate, now)) is not None:
             if not self.watched_edges:
                 self._since = now  # until now, only scanners have asked for these services
             self.watched_edges = len(candidate.edges)
-            self._begin(baseline, now)
+            self._begin(of_peers, now)
 
-    def _compile(self, candidate: CandidateRevision, old: Config) -> dict[str, Balancer]:
-        """Return `Plan.reference_rules`."""
-        new = self._plans.config
-        assert self._plans.plan.balancer is not None
-        own = self._plans.plan.balancer.region
+    def _compare(self, candidate: CandidateRevision, old: Config) -> _Comparison:
+        new, plan = self._plans.config, self._plans.plan
 
         @cache
         def rules(region: str, *, is_new: bool) -> Balancer:
@@ -191,12 +207,26 @@ class ClientWatch:
             assert plan.balancer is not None
             return replace(plan.balancer, pools={})
 
-        references = {name: rules(own, is_new=False) for name in candidate.baseline.served}
+        watched = {*candidate.baseline.served, *candidate.baseline.errors}
+        if plan.balancer is None:
+            guards: dict[str, list[str]] = {}
+            for region in old.balancers.keys() & new.balancers.keys():
+                if plan.forwarding.modes and old.balancers[region] != new.balancers[region]:
+                    guards |= new_guards(
+                        compile_plan(new, generation=0, region=region, geo=None),
+                        dict.fromkeys(watched, rules(region, is_new=False)),
+                    )
+            return _Comparison({}, guards)
+
+        references = {}
+        own = plan.balancer.region
+        if watched and may_deny_others(rules(own, is_new=False), plan.balancer):
+            references = dict.fromkeys(watched, rules(own, is_new=False))
         for name, peer in candidate.joins.items():
             # The revision may deny a path in all regions. The trial of the peer judges that.
             stays = peer in new.services[name].regions and peer in new.balancers
             references[name] = rules(peer, is_new=stays)
-        return references
+        return _Comparison(references, new_guards(plan, references))
 
     def _baseline_of_peers(self, candidate: CandidateRevision, now: float) -> Baseline | None:
         """Return the baseline of the joined services; None while an edge is still switching."""
@@ -236,11 +266,20 @@ class ClientWatch:
         """Return why the node must leave its revision; nothing if it needn't."""
         if self._until is None:
             return []
+        if self._has_new_references:
+            # Until the workers have them, the votes don't say which guard has refused a request.
+            self._has_new_references = False
+            self._until += max(0.0, now + SETTLE_S - self._since)
+            self._since = max(self._since, now + SETTLE_S)
         if self._votes.counter is None and now >= self._since:
             self._votes.counter = TrafficCounter()
         votes = self._votes.votes(now, self._since)
-        findings = judgement.worse_services(self._baseline, votes, self._servfail())
-        self._found_at = {one.name: self._found_at.get(one.name, now) for one in findings}
+        guards = (self._comparison or _NO_DIFFERENCE).guards
+        if self._plans.plan.balancer is None:
+            votes = judgement.without_refusals(votes, guards)
+        findings = judgement.worse_services(self._baseline, votes, self._servfail(), guards)
+        subjects = map(judgement.subject_of, findings)
+        self._found_at = {subject: self._found_at.get(subject, now) for subject in subjects}
         if any(now - found_at >= FINDING_MIN_S for found_at in self._found_at.values()):
             return findings
 

@@ -11,19 +11,27 @@ and a level of 1 % before the trial:
 A service with three networks can never show such a rise. For small services, it also counts if changed
 routes or access rules refuse more than half of the networks that were served before.
 
+If the errors are all due to new guards (balancer/routing/new_denials.py), each guard is a finding of
+its own, such as `more-errors/www.example.com/admin/*`. Once that is accepted, only the refusals by that
+guard are excused, and the service is still watched.
+
 The result is a finding, like those before a reload, so an operator can accept it by name. At an
 edge, DNS queries are no evidence, because anybody can forge them. Instead, the edge works out which
 services it would answer with SERVFAIL.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import cache, partial
+from types import MappingProxyType
 from urllib.parse import unquote
 
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.common.text import counted
 from gslb.config.files.revisions import Baseline
 from gslb.config.schema.config import Config
+from gslb.control.rollout.models import NAMES_MAX, TEXT_MAX
 from gslb.health.passive.client_errors import (
     ALL_SERVICES,
     ErrorLevel,
@@ -32,10 +40,11 @@ from gslb.health.passive.client_errors import (
     denied_networks,
     main_error,
     rise_of,
+    without_guards,
 )
 from gslb.health.passive.score import NETWORKS_MIN
 from gslb.model import Client, ClientNetwork, Plan, Status
-from gslb.model.findings import ConfigFinding, is_accepted, unaccepted
+from gslb.model.findings import ConfigFinding, is_accepted, path_parts, unaccepted
 from gslb.steering.engine import decide, views
 
 # A node with too few clients to tell is watched at most this long, for crashes and lost servers.
@@ -52,6 +61,20 @@ def _finding(service: str, text: str) -> ConfigFinding:
         return ConfigFinding.of(MORE_ERRORS, text=f"all services: {text}")
     subject = service or OTHER_NAMES
     return ConfigFinding.of(MORE_ERRORS, subject, text=f"{subject}: {text}")
+
+
+def _guard_finding(service: str, path: str, text: str) -> ConfigFinding:
+    subject = service or OTHER_NAMES
+    text = f"{subject}: with the new guard of {path}, {text}"
+    finding = ConfigFinding.of(MORE_ERRORS, subject, *path_parts(path), text=text)
+    # A report would cut the name of a very long pattern, which then accepts nothing.
+    is_too_long = len(finding.name) > TEXT_MAX
+    return replace(finding, name=_finding(service, "").name) if is_too_long else finding
+
+
+def subject_of(finding: ConfigFinding) -> str:
+    """Return the name of a finding without the path of a guard."""
+    return "/".join(finding.name.split("/")[:2])
 
 
 def affects_clients(old: Plan, new: Plan) -> bool:
@@ -134,8 +157,22 @@ def servfail_services(plan: Plan, status: Status) -> tuple[str, ...]:
     )
 
 
+def without_refusals(votes: Votes, services: Collection[str]) -> Votes:
+    """Return the votes of an edge without the 4xx responses for services that get new guards.
+
+    An edge can't tell which route of a region has refused a request. That region judges them.
+    """
+    return {
+        service: [vote._replace(refused=0) for vote in own] if service in services else own
+        for service, own in votes.items()
+    }
+
+
 def worse_services(
-    baseline: Baseline, votes: Votes, servfail: Iterable[str]
+    baseline: Baseline,
+    votes: Votes,
+    servfail: Iterable[str],
+    new_guards: Mapping[str, Sequence[str]] = MappingProxyType({}),
 ) -> list[ConfigFinding]:
     """Return the findings that speak against a revision at this moment.
 
@@ -143,36 +180,76 @@ def worse_services(
         baseline: What was known before it.
         votes: Those since it became active.
         servfail: The result of `servfail_services`.
+        new_guards: The paths that the revision guards, by service.
     """
 
-    def findings() -> Iterator[ConfigFinding]:
-        for service in servfail:
-            if service in baseline.answered:
-                yield _finding(service, "resolvers get SERVFAIL")
+    @cache
+    def is_excused(service: str, path: str) -> bool:
+        return is_accepted(_guard_finding(service, path, "").name, baseline.accepted)
 
-        when = "in its other regions" if baseline.is_from_peers else "before"
-        rises = clear_rises(baseline.errors, votes)
-        for service, rise in rises.items():
-            judged = baseline.errors.keys() if service == ALL_SERVICES else {service}
-            error = main_error(vote for name in judged for vote in votes.get(name, ()))
+    votes = {name: without_guards(own, partial(is_excused, name)) for name, own in votes.items()}
+    errors = dict(_errors(baseline, votes))
+    unguarded = {name: without_guards(own, lambda _: True) for name, own in votes.items()}
+    other_errors = dict(_errors(baseline, unguarded)) if errors else {}
+
+    unanswered = (name for name in servfail if name in baseline.answered)
+    findings = [_finding(name, "resolvers get SERVFAIL") for name in unanswered]
+    findings += [_finding(name, text) for name, text in other_errors.items()]
+    findings = unaccepted(findings, baseline.accepted)
+
+    texts = {name: text for name, text in errors.items() if name not in other_errors}
+    if text := texts.pop(ALL_SERVICES, None):
+        texts = dict.fromkeys(sorted(baseline.errors.keys() & votes.keys()), text) | texts
+    # `unaccepted` would give many of these the name that they have in common, which covers too much.
+    guards = [
+        _guard_finding(service, path, texts[service])
+        for service, path in _guards_to_name({name: votes[name] for name in texts}, new_guards)
+        if not is_excused(service, path)
+    ]
+    return findings + guards[:NAMES_MAX]
+
+
+def _errors(baseline: Baseline, votes: Votes) -> Iterator[tuple[str, str]]:
+    """Yield each service whose clients fare worse, or ALL_SERVICES, and what they get."""
+    when = "in its other regions" if baseline.is_from_peers else "before"
+    rises = clear_rises(baseline.errors, votes)
+    for service, rise in rises.items():
+        judged = baseline.errors.keys() if service == ALL_SERVICES else {service}
+        error = main_error(vote for name in judged for vote in votes.get(name, ()))
+        text = (
+            f"{rise.after:.0%} of the requests from {rise.networks} client networks {error}, "
+            f"compared with {rise.before:.0%} {when}"
+        )
+        yield service, text
+
+    for service in sorted(baseline.served.keys() & votes.keys() - rises.keys()):
+        # A crawler that was served once must not outvote the clients. A region that joins a
+        # service has served nobody yet, so all count there.
+        served = {vote.network for vote in votes[service]}
+        if not baseline.is_from_peers:
+            served.intersection_update(baseline.served[service])
+        denied = served & denied_networks(votes[service])
+        if 2 * len(denied) > len(served):
             text = (
-                f"{rise.after:.0%} of the requests from {rise.networks} client networks {error}, "
-                f"compared with {rise.before:.0%} {when}"
+                f"routes or access rules refuse {len(denied)} of "
+                f"{counted(len(served), 'client network')} served {when}"
             )
-            yield _finding(service, text)
+            yield service, text
 
-        for service in sorted(baseline.served.keys() & votes.keys() - rises.keys()):
-            # A crawler that was served once must not outvote the clients. A region that joins a
-            # service has served nobody yet, so all count there.
-            served = {vote.network for vote in votes[service]}
-            if not baseline.is_from_peers:
-                served.intersection_update(baseline.served[service])
-            denied = served & denied_networks(votes[service])
-            if 2 * len(denied) > len(served):
-                text = (
-                    f"routes or access rules give 401, 403 or 404 to {len(denied)} of "
-                    f"{counted(len(served), 'client network')} served {when}"
-                )
-                yield _finding(service, text)
 
-    return unaccepted(findings(), baseline.accepted)
+def _guards_to_name(votes: Votes, new_guards: Mapping[str, Sequence[str]]) -> list[tuple[str, str]]:
+    """Return services and paths, beginning with the guard that has refused the most networks.
+
+    The other new guards of these services follow, although nobody has asked for their paths here.
+    Otherwise each could fail the next attempt, at this node or at a later one.
+    """
+    refusals = {
+        (service, path, vote.network)
+        for service, own in votes.items()
+        for vote in own
+        for path, _ in vote.guards
+    }
+    networks = Counter((service, path) for service, path, _ in refusals)
+    for service in {service for service, _ in networks}:
+        networks.update({(service, path): 0 for path in new_guards.get(service, ())})
+    return sorted(networks, key=lambda guard: (-networks[guard], guard))

@@ -14,7 +14,7 @@ errors, where 3.5 rule out chance. A rise to 13 is only 3 standard errors, and i
 
 import math
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import fmean
 from typing import Annotated
@@ -195,6 +195,24 @@ def denied_networks(votes: Iterable[Vote]) -> set[int]:
         requests[vote.network] += vote.requests
         denials[vote.network] += vote.new_denials
     return {one for one, count in denials.items() if count / max(1, requests[one]) >= MARGIN}
+
+
+def without_guards(votes: Iterable[Vote], is_excused: Callable[[str], bool]) -> list[Vote]:
+    """Return the votes as if the guards with some paths had let their requests through.
+
+    These requests stay in the count, as they are in the earlier level. Without them, the usual errors
+    of the other paths would be a larger share, and look like a rise.
+    """
+
+    def excused(vote: Vote) -> Vote:
+        count = sum(count for path, count in vote.guards if is_excused(path))
+        return vote._replace(
+            refused=vote.refused - count,
+            new_denials=vote.new_denials - count,
+            guards=tuple((path, count) for path, count in vote.guards if not is_excused(path)),
+        )
+
+    return [excused(vote) if vote.guards else vote for vote in votes]
 
 
 def rise_of(

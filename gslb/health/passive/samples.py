@@ -103,6 +103,7 @@ class Vote(NamedTuple):
         refused: The good requests with a 4xx status, or with a temporary redirect of a moved client.
             They aren't bad, but don't show that the pool works.
         new_denials: The refused requests that are due to the rules of a revision on trial.
+        guards: Those of the `new_denials` that a route has refused, by the path of that route.
         waited_s: How long its last good request has waited; in `unanswered`, its last one.
     """
 
@@ -118,6 +119,7 @@ class Vote(NamedTuple):
     abandoned: int = 0
     new_denials: int = 0
     waited_s: float = 0.0
+    guards: tuple[tuple[str, int], ...] = ()
 
     @property
     def failed_at_once(self) -> int:

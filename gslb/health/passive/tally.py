@@ -1,7 +1,7 @@
 """Counts the requests of a worker by client network, and makes a sample of them (samples.py)."""
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable
 from itertools import chain, islice
 
@@ -101,8 +101,8 @@ class VoteTally:
         self._progress = defaultdict[RequestProgress, dict[int, tuple[bytes, str]]](dict)
         self._slow_answers: dict[int, bytes] = {}  # the last target, by network
         self._served_slowly: dict[int, bytes] = {}  # the same
-        # By network. A further slot in _NetworkTally would cost time on the hot path.
-        self.new_denials: dict[int, int] = {}
+        # By network and guard. A further slot in _NetworkTally would cost time on the hot path.
+        self.new_denials: dict[int, Counter[str | None]] = {}
 
     @property
     def requests(self) -> int:
@@ -181,9 +181,9 @@ class VoteTally:
         """Note that a request was refused (see Vote). `add_good` has counted it."""
         self._networks[network].refused += 1
 
-    def add_new_denial(self, network: int) -> None:
+    def add_new_denial(self, network: int, guard: str | None) -> None:
         """Note that a refusal is due to a revision on trial. `add_refusal` has counted it."""
-        self.new_denials[network] = self.new_denials.get(network, 0) + 1
+        self.new_denials.setdefault(network, Counter())[guard] += 1
 
     @staticmethod
     def joint_votes(tallies: Collection[VoteTally]) -> tuple[Vote, ...]:
@@ -198,10 +198,11 @@ class VoteTally:
             parts = [table[network] for table in tables if network in table]
             counts = ((one.requests, one.bad, one.slow, one.failed, one.refused) for one in parts)
             requests, bad, slow, failed, refused = map(sum, zip(*counts, strict=True))
-            denied = denials.get(network, 0)
-            votes.append(
-                Vote(network, requests, bad, slow, failed, refused=refused, new_denials=denied)
-            )
+            vote = Vote(network, requests, bad, slow, failed, refused=refused)
+            if denied := denials.get(network):
+                guards = tuple((path, count) for path, count in denied.items() if path is not None)
+                vote = vote._replace(new_denials=denied.total(), guards=guards)
+            votes.append(vote)
         return tuple(votes)
 
     def sample(

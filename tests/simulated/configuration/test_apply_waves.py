@@ -117,7 +117,7 @@ def test_a_joining_region_with_few_clients_must_not_deny_them(new_cluster, optio
     edit_routes(cluster, {"allow": ["172.16.0.0/12"]}, "virginia")
     with cluster.partition("dublin-a", "redis") if options else contextlib.nullcontext():
         result = apply(cluster, "--accept", "clients-move", *options, exit_code=1)
-    assert findings(result) == [f"more-errors/{NEAREST}"]
+    assert findings(result) == [f"more-errors/{NEAREST}/*"]
 
 
 @pytest.mark.long

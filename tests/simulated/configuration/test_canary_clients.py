@@ -38,6 +38,7 @@ from tests.simulation.trace import NEAREST
 
 DENY = {"allow": ["172.16.0.0/12"]}
 FINDING = f"more-errors/{NEAREST}"
+FOR_ALL_PATHS = f"'{FINDING}/*'"
 WRONG_URLS = {"dublin": "http://192.0.2.1:81", "virginia": "http://192.0.2.2:81"}
 DUBLIN = Crowd("dublin", 8, from_s=0)
 VIRGINIA = Crowd("virginia", 8, from_s=0)
@@ -65,10 +66,10 @@ def test_a_new_access_rule_is_undone_and_can_then_be_confirmed(new_cluster):
     result = apply(cluster, exit_code=1)
     assert sorted(users_of(cluster, result)) == ["dublin-a", "edge-1"]
     assert result["summary"].startswith("Failed on dublin/a. All nodes use the files on the hosts")
-    assert result["summary"].endswith(f"--accept {FINDING}")
+    assert result["summary"].endswith(f"--accept {FOR_ALL_PATHS}")
     assert versions(cluster) == first
     detail = result["nodes"]["dublin/a"]["detail"]
-    assert f"{NEAREST}: 100% of the requests from " in detail
+    assert f"{NEAREST}: with the new guard of /*, 100% of the requests from " in detail
     assert "were refused with a 4xx status, compared with 0% before" in detail
     assert cluster.logged("dublin", "were refused with a 4xx status")
 
@@ -93,7 +94,7 @@ def test_a_reload_is_a_trial_on_one_node_and_only_another_reload_repeats_it(new_
     cluster.wait(3)
     edit_routes(cluster, DENY | HARMLESS)  # it is compared with the time before both
     output = reload(cluster, on="dublin", exit_code=2)
-    assert f"`gslb reload --accept {FINDING}`" in " ".join(output.split())
+    assert f"`gslb reload --accept {FOR_ALL_PATHS}`" in " ".join(output.split())
     cluster.stop("dublin")
     cluster.start("dublin")
     cluster.wait(8)
@@ -157,7 +158,7 @@ def test_a_wrong_access_rule_is_found_with_two_client_networks(new_cluster, rest
     if restarts:
         cluster.file("dublin.yaml").append("balancer/listen", "0.0.0.0:81")
     for _ in range(2):
-        assert "403 or 404 to " in apply(cluster, exit_code=1)["nodes"]["dublin/a"]["detail"]
+        assert "rules refuse " in apply(cluster, exit_code=1)["nodes"]["dublin/a"]["detail"]
     seen = apply(cluster, "--accept", FINDING, exit_code=0)["seen"]
     assert seen["dublin/a"]["networks"] == 2
     assert seen["edge-1"] == {"requests": 0, "networks": 0}
@@ -263,6 +264,67 @@ def test_a_node_that_catches_up_does_not_undo_an_effect_that_was_confirmed(new_c
     assert cluster.get("virginia").status == 403
 
 
+# New guards
+
+
+def guard_paths(cluster, *paths, rest=None):
+    for region in cluster.topology.regions:
+        routes = [{"match": {"path": path}, "pool": "web", **DENY} for path in paths]
+        routes.append({"match": {}, "pool": "web", **(rest or {})})
+        cluster.file(f"{region}.yaml").set("balancer/routes", routes)
+
+
+def finding_names(result):
+    return sorted({finding["name"] for finding in result["findings"]})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("networks", [2, 40])
+def test_accepting_a_new_guard_leaves_the_rest_of_the_service_watched(new_cluster, networks):
+    crowd = replace(DUBLIN, networks=networks, paths=("/", "/admin/users"))
+    cluster = visit(prepare(new_cluster, region_count=1), crowd)
+    names = [f"{FINDING}/admin/*", f"{FINDING}/staff/*"]
+    guard_paths(cluster, "/admin/*", "/staff/*")
+    assert finding_names(apply(cluster, exit_code=1)) == names
+
+    accept = "--accept", ",".join(names)
+    guard_paths(cluster, "/admin/*", "/staff/*", rest=DENY)
+    assert finding_names(apply(cluster, *accept, exit_code=1)) == [f"{FINDING}/*"]
+    if networks > 2:
+        cluster.wait(15)  # for enough votes to compare with
+        cluster.servers["dublin-web-1"].statuses["/broken"] = 500
+        guard_paths(cluster, "/admin/*", "/staff/*", rest={"rewrite": {"path": "/broken"}})
+        assert finding_names(apply(cluster, *accept, exit_code=1)) == [FINDING]
+
+    guard_paths(cluster, "/admin/*", "/staff/*")
+    apply(cluster, *accept, exit_code=0)
+
+
+@pytest.mark.long
+def test_an_edge_that_forwards_requests_leaves_new_guards_to_the_regions(new_cluster):
+    cluster = prepare(new_cluster, region_count=1)
+    cluster.file("gslb.yaml").update("edge/frontdoor", listen=["0.0.0.0:80"], mode="proxy")
+    start(cluster)
+    statuses = []
+
+    def wait_with_visitors(duration_s):
+        for path in ("/", "/admin/users") * 2:
+            with client_at(f"11.0.{len(statuses) % 31}.7"):
+                statuses.append(request(cluster, "edge-1", path=path).status)
+        cluster.wait(duration_s)
+
+    for _ in range(10):
+        wait_with_visitors(0.5)
+    rollout.time.sleep = wait_with_visitors
+    guard_paths(cluster, "/admin/*")
+    cluster.file("gslb.yaml").update(
+        f"services/{NEAREST}", ttl="7s"
+    )  # so that the edge has a trial
+    result = apply(cluster, "--accept", f"{FINDING}/admin/*", exit_code=0)
+    assert result["seen"]["edge-1"]["networks"] >= 5
+    assert statuses[-2:] == [200, 403]
+
+
 # A region that joins a service
 
 
@@ -281,7 +343,7 @@ def test_a_joining_region_is_compared_with_the_others_after_the_first_edge(new_c
     edit_routes(cluster, DENY, "virginia")
     result = apply(cluster, "--accept", "clients-move", exit_code=1)
     assert result["nodes"]["virginia/a"]["detail"].endswith("in its other regions")
-    assert result["summary"].endswith(FINDING)
+    assert result["summary"].endswith(f"{FINDING}/*'")
     assert "edge-2" not in users_of(cluster, result)
 
 

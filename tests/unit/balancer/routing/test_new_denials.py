@@ -4,7 +4,7 @@ from ipaddress import ip_address
 
 import pytest
 
-from gslb.balancer.routing.new_denials import NewDenials, may_deny_others
+from gslb.balancer.routing.new_denials import Denial, NewDenials, may_deny_others, new_guards
 from gslb.config.compile.plan import compile_plan
 from gslb.http.request import Request
 from tests.support.config.config_files import changed, loaded
@@ -17,12 +17,16 @@ GONE = f"{{match: {{path: /orders}}, respond: {{status: 404}}}}, {OPEN}"
 
 
 def balancer(tmp_path, routes):
+    return plan(tmp_path, routes).balancer
+
+
+def plan(tmp_path, routes):
     files = {
         "east.yaml": changed("east.yaml", "  pools:", f"  routes: [{routes}]\n  pools:"),
         "gslb.yaml": changed("gslb.yaml", "services:", "secrets: {cookie: {env: KEY}}\nservices:"),
     }
     config = loaded(tmp_path, files, KEY="x" * 40)
-    return compile_plan(config, generation=0, region="east", geo=None).balancer
+    return compile_plan(config, generation=0, region="east", geo=None)
 
 
 @pytest.mark.parametrize("old", [OPEN, PRIVATE, ONLY_API, GONE])
@@ -33,8 +37,8 @@ def test_a_denial_is_new_if_only_the_new_rules_cause_it(tmp_path, old, new):
     denials = NewDenials(after, {WWW: before})
     request = Request(b"GET", WWW, b"/orders", b"GET /orders HTTP/1.1\r\n\r\n", b"192.0.2.1")
     client = ip_address("192.0.2.1")
-    assert denials.includes(WWW, request, client, has_certificate=False) is (old == OPEN != new)
-    assert not denials.includes("", request, client, has_certificate=False)
+    assert bool(denials.find(WWW, request, client, has_certificate=False)) is (old == OPEN != new)
+    assert not denials.find("", request, client, has_certificate=False)
     assert may_deny_others(before, after) is (old != new)
 
 
@@ -63,6 +67,46 @@ def test_a_challenge_is_new_if_the_request_was_served_without_a_login(tmp_path, 
     before, after = balancer(tmp_path, old), balancer(tmp_path, ALL_BEHIND_LOGIN)
     assert may_deny_others(before, after)
     request = Request(b"GET", WWW, path, b"", b"192.0.2.1")
-    assert is_new is NewDenials(after, {WWW: before}).includes(
+    denial = NewDenials(after, {WWW: before}).find(
         WWW, request, ip_address("192.0.2.1"), has_certificate=False, is_challenge=True
     )
+    assert denial == (Denial("/*") if is_new else None)
+
+
+GUARDS = (
+    f"{{match: {{path: /admin/*}}, pool: web, {LOGIN}}}, "
+    f"{{match: {{path: /staff/*}}, pool: web, {LOGIN}}}, "
+    "{match: {path: /metrics}, pool: web, allow: [10.0.0.0/8]}, "
+    "{match: {path: /old/*}, respond: {status: 410}}"
+)
+
+
+@pytest.mark.parametrize(
+    ("path", "is_challenge", "guard"),
+    [
+        (b"/admin/users", True, "/admin/*"),
+        (b"/STAFF/anything", True, "/staff/*"),  # its own route is open
+        (b"/metrics", False, "/metrics"),
+        (b"/Metrics/", False, "/metrics"),
+        (b"/old/page", False, "/old/*"),
+    ],
+)
+def test_a_denial_names_the_path_of_its_guard(tmp_path, path, is_challenge, guard):
+    denials = NewDenials(balancer(tmp_path, f"{GUARDS}, {OPEN}"), {WWW: balancer(tmp_path, OPEN)})
+    request = Request(b"GET", WWW, path, b"", b"192.0.2.1")
+    assert denials.find(
+        WWW, request, ip_address("192.0.2.1"), has_certificate=False, is_challenge=is_challenge
+    ) == Denial(guard)
+
+
+def test_a_lost_route_is_no_guard(tmp_path):
+    denials = NewDenials(balancer(tmp_path, ONLY_API), {WWW: balancer(tmp_path, OPEN)})
+    request = Request(b"GET", WWW, b"/orders", b"", b"192.0.2.1")
+    assert denials.find(WWW, request, ip_address("192.0.2.1"), has_certificate=False) == (None,)
+
+
+def test_only_the_guards_that_the_reference_lacks_are_new(tmp_path):
+    references = {WWW: balancer(tmp_path, GONE)}
+    assert new_guards(plan(tmp_path, f"{GUARDS}, {GONE}"), references) == {
+        WWW: ["/admin/*", "/staff/*", "/metrics", "/old/*"]
+    }

@@ -29,6 +29,7 @@ BEFORE = levels({WWW: votes(30), API: votes(30), "": votes(30)})
     [
         ("more-errors", {WWW, API, ""}),
         (f"more-errors/{WWW}", {WWW}),
+        (f"more-errors/{WWW}/admin/*", set()),
         ("more-errors/other-names", {""}),
         (f"no-route/{API}/east", {API}),
         (f"no-route/{API}/west", set()),
@@ -70,6 +71,57 @@ def test_new_denials_count_if_most_served_networks_get_them(denials, is_from_pee
     baseline = Baseline(served={WWW: (0, 1, 2, 3)}, is_from_peers=is_from_peers)
     after = [Vote(network, 20, 0, 0, 0, new_denials=count) for network, count in denials.items()]
     assert bool(worse_services(baseline, {WWW: after}, ())) is is_found
+
+
+def guarded(guards, *, failed=0, networks=30):
+    """Return votes of 100 requests, of which the guards refuse some."""
+    count = sum(guards.values())
+    denials = {"refused": count, "new_denials": count, "guards": tuple(guards.items())}
+    return [Vote(network, 100, failed, 0, failed, **denials) for network in range(networks)]
+
+
+def names_of(after, accepted=(), new_guards=(), **baseline):
+    accepted = tuple(f"more-errors/{WWW}{path}" for path in accepted)
+    baseline = Baseline(**(baseline or {"errors": BEFORE}), accepted=accepted)
+    findings = worse_services(baseline, {WWW: after}, (), {WWW: new_guards})
+    return [one.name.removeprefix(f"more-errors/{WWW}") for one in findings]
+
+
+@pytest.mark.parametrize(
+    ("guards", "failed", "accepted", "names"),
+    [
+        ({"/admin/*": 50}, 0, (), ["/admin/*"]),
+        ({"/admin/*": 50}, 0, ["/admin/*"], []),
+        ({"/admin/*": 5}, 0, (), []),
+        ({"/a": 30, "/b": 30}, 0, (), ["/a", "/b"]),
+        ({"/admin/*": 50, "/*": 50}, 0, ["/admin/*"], ["/*"]),
+        ({"/admin/*": 50, "/*": 50}, 0, ["/*"], ["/admin/*"]),
+        ({"/admin/*": 50}, 50, (), [""]),
+        ({"/admin/*": 50}, 50, ["/admin/*"], [""]),
+        ({"/(a|b),c": 50}, 0, (), ["/%28a%7Cb%29%2Cc"]),
+        ({"/" + "a|" * 400: 50}, 0, (), [""]),
+    ],
+)
+def test_accepting_a_guard_excuses_only_its_refusals(guards, failed, accepted, names):
+    assert names_of(guarded(guards, failed=failed), accepted) == names
+
+
+def test_a_small_service_names_its_guard_too():
+    after = guarded({"/admin/*": 50}, networks=2)
+    assert names_of(after, served={WWW: (0, 1)}) == ["/admin/*"]
+    assert names_of(after, ["/admin/*"], served={WWW: (0, 1)}) == []
+
+
+def test_many_new_guards_are_all_named_and_the_busiest_comes_first():
+    paths = [f"/{letter}" for letter in "abcdefghijklmno"]
+    assert names_of(guarded({"/o": 50}), new_guards=paths) == ["/o", *paths[:-1]]
+
+
+def test_services_that_are_judged_together_name_their_guards():
+    before = levels({WWW: votes(30), API: votes(30)})
+    after = {WWW: guarded({"/a": 90}, networks=3), API: guarded({"/b": 90}, networks=6)[3:]}
+    names = [one.name for one in worse_services(Baseline(errors=before), after, ())]
+    assert names == [f"more-errors/{API}/b", f"more-errors/{WWW}/a"]
 
 
 def test_servfail_counts_only_if_it_is_new_and_not_accepted():
