@@ -8,6 +8,7 @@ limits, so that no client can lock out another operator or the monitoring.
 
 import asyncio
 import logging
+import socket
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping
@@ -99,6 +100,7 @@ class AdminApi:
         socket_path: The path of the node's Unix socket; "" if it has none.
         trusted: Whether these handlers serve the Unix socket.
         outdated: Given whether a request is a change, returns why its token can't be trusted, or None.
+        reader_socket: Returns the name of the reader socket, which these handlers also serve.
     """
 
     def __init__(
@@ -109,8 +111,10 @@ class AdminApi:
         *,
         trusted: bool,
         outdated: Callable[[bool], str | None],
+        reader_socket: Callable[[], str | None],
     ) -> None:
         self._outdated = outdated
+        self._reader_socket = reader_socket
         self._node = node
         self._access = access
         self._trusted = trusted
@@ -197,7 +201,7 @@ class AdminApi:
                 self._expensive_request_locks.pop(caller, None)
 
     def _is_local(self, request: web.Request) -> bool:
-        return self._trusted or is_loopback(request.remote or "")
+        return self._trusted or _is_over_unix(request) or is_loopback(request.remote or "")
 
     def _is_allowed(self, request: web.Request) -> bool:
         return self._check_access(request) is None
@@ -224,6 +228,7 @@ class AdminApi:
             identity,
             metrics=access.metrics == "open",
             socket=self._trusted,
+            local_reads=not access.operators or _is_over_unix(request),
             permission=self._socket_permission_text,
         )
         if refused is None:
@@ -240,6 +245,8 @@ class AdminApi:
 
         message = "sign in, or send a token: Authorization: Bearer …"
         challenge = {hdrs.WWW_AUTHENTICATE: "Bearer"}
+        if refused.reader_socket and (name := self._reader_socket()):
+            challenge[istr(unix_socket.READER_FIELD)] = name
         return respond(ErrorResponse(message, remedy=refused.text), 401, challenge)
 
     async def _describe_session(self, request: web.Request) -> SignedIn:
@@ -273,6 +280,11 @@ class AdminApi:
             return static_files.serve(static_files.INDEX)
         routes = sorted(f"{operation.method} {operation.path}" for operation in api.registered)
         return respond(ApiIndex(V1 + OPENAPI, routes))
+
+
+def _is_over_unix(request: web.Request) -> bool:
+    sock = request.get_extra_info("socket")
+    return sock is not None and sock.family == socket.AF_UNIX
 
 
 def _is_upload(request: web.Request) -> bool:

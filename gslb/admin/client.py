@@ -1,7 +1,8 @@
 """The client of the admin API, for commands that talk to a running cluster.
 
 Requests to a node on this host are sent over its Unix socket, if this user may open it. There they
-need no token, and don't share their limits with the host's other accounts.
+need no token, and don't share their limits with the host's other accounts. Those accounts try
+TCP, and repeat the request on the reader socket if the node refers them to it.
 """
 
 import json
@@ -11,6 +12,7 @@ import ssl
 import urllib.parse
 from collections.abc import Mapping
 from contextlib import closing, suppress
+from functools import partial
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from pathlib import Path
@@ -171,9 +173,8 @@ def _request(
     target = address.path.rstrip("/") + path
     if query:
         target += "?" + urllib.parse.urlencode(query)
-    headers = {"Content-Type": "application/json"} if isinstance(body, Mapping) else {}
     token = token or token_from_environment()
-    data = json.dumps(body).encode() if isinstance(body, Mapping) else body
+    send = partial(_exchange, method=method, target=target, body=body, url=node + path)
 
     secure = address.scheme == "https"
     connected = False
@@ -187,39 +188,25 @@ def _request(
                 # Open only the TCP connection. A node on this host doesn't need TLS.
                 HTTPConnection.connect(connection)
             connected = True
+            is_over_loopback = not is_unix and is_loopback(connection.sock.getpeername()[0])
 
             # Prefer the Unix socket. While a node is down, another account can bind its TCP
             # address. Also, its certificate may have been issued for another address.
             may_have_socket = not is_unix and not address.path.strip("/")
-            if (
-                may_have_socket
-                and not (token or secure)
-                and _is_local_read(connection, method, path)
-            ):
+            is_local_read = is_over_loopback and _is_read(method, path)
+            if may_have_socket and is_local_read and not (token or secure):
                 limit = f"{timeout_s:g} s (response timeout)"
                 unix_connection = _try_unix(connection, path, timeout_s)
             elif may_have_socket:
                 unix_connection = _connect_unix(connection, secure=secure)
 
-            # The plain connection is of no further use if the request goes over the Unix socket or
-            # TLS. The Unix socket needs no token.
-            if unix_connection is not None or secure:
-                connection.close()
-            if unix_connection is not None:
-                connection.sock = unix_connection
-                headers["Host"] = "localhost"
-            elif token:
-                headers["Authorization"] = f"Bearer {token}"
-
-            # Connect again if TLS is needed, or if a proxy has closed the connection.
-            if connection.sock is None:
-                connection.connect()
-
-            connection.sock.settimeout(timeout_s)
+            headers = _switch_transport(connection, unix_connection, token, secure=secure)
             limit = f"{timeout_s:g} s (response timeout)"
-            connection.request(method, target, data, headers)
-            reply = connection.getresponse()
-            document = _parse_json(_read_body(reply), node + path)
+            reply, document = send(connection, headers, timeout_s)
+
+            if may_have_socket and is_over_loopback and (reader := _connect_reader(reply)):
+                headers = _switch_transport(connection, reader, token, secure=secure)
+                reply, document = send(connection, headers, timeout_s)
     except (OSError, HTTPException) as error:
         is_refused = isinstance(error, ConnectionRefusedError)
         reason = describe_os_error(error) if isinstance(error, OSError) else str(error)
@@ -237,6 +224,42 @@ def _request(
     if reply.status >= HTTPStatus.BAD_REQUEST:
         raise _refusal(node + path, reply.status, document)
     return document
+
+
+def _switch_transport(
+    connection: HTTPConnection, unix: socket.socket | None, token: str, *, secure: bool
+) -> dict[str, str]:
+    """Move a connection to a Unix socket or to TLS, if need be. Return the headers to send on it."""
+    if unix is not None or secure:
+        connection.close()
+    if unix is not None:
+        connection.sock = unix
+        return {"Host": "localhost"}  # a Unix socket needs no token
+
+    # Connect again if TLS is needed, or if a proxy has closed the connection.
+    if connection.sock is None:
+        connection.connect()
+    return {"Authorization": f"Bearer {token}"} if token else {}
+
+
+def _exchange(
+    connection: HTTPConnection,
+    headers: dict[str, str],
+    timeout_s: float,
+    *,
+    method: str,
+    target: str,
+    body: Mapping[str, object] | bytes | None,
+    url: str,
+) -> tuple[HTTPResponse, JsonObject]:
+    """Send a request, and read its response. `url` is for messages."""
+    if isinstance(body, Mapping):
+        headers = headers | {"Content-Type": "application/json"}
+        body = json.dumps(body).encode()
+    connection.sock.settimeout(timeout_s)
+    connection.request(method, target, body, headers)
+    reply = connection.getresponse()
+    return reply, _parse_json(_read_body(reply), url)
 
 
 def _refusal(url: str, status: int, document: JsonObject) -> NodeRefused:
@@ -273,14 +296,20 @@ class _PinnedConnection(HTTPSConnection):
             raise ConnectionError(f"it has the certificate {actual}, not the expected one")
 
 
-def _is_local_read(connection: HTTPConnection, method: str, path: str) -> bool:
-    """Return whether a node would serve this request over `connection` without a token."""
-    is_privileged = method != "GET" or path.removeprefix(V1) in PRIVILEGED_READS
-    return not is_privileged and is_loopback(connection.sock.getpeername()[0])
+def _is_read(method: str, path: str) -> bool:
+    """Return whether every account on the node's host may send this request."""
+    return method == "GET" and path.removeprefix(V1) not in PRIVILEGED_READS
+
+
+def _connect_reader(reply: HTTPResponse) -> socket.socket | None:
+    """Connect to the reader socket, if the node has refused a request and named that socket."""
+    if reply.status != HTTPStatus.UNAUTHORIZED:
+        return None
+    return unix_socket.connect_reader(reply.getheader(unix_socket.READER_FIELD, ""), TIMEOUT_S)
 
 
 def _try_unix(connection: HTTPConnection, path: str, timeout_s: float) -> socket.socket | None:
-    """Like `_connect_unix`, for a request that may use TCP if the socket is doubtful."""
+    """Like `_connect_unix`, for a request that can do without the socket if that is doubtful."""
     if path in OPEN_PATHS:  # these take none of the slots that local accounts share
         return None
     connection.sock.settimeout(timeout_s)

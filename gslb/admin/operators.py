@@ -5,6 +5,10 @@ address. Clients on this host may read everything but the configuration. All oth
 token or the node's Unix socket, because every account on this host, and every client of a proxy on
 it, can reach the TCP address.
 
+A proxy on this host that adds no header can't be told from a local client. So once there are
+operators, only the metrics can be read over TCP without a token. Other accounts then read through
+the reader socket (unix_socket.py), to which no proxy is pointed by mistake.
+
 Another website must not be able to act through an operator's browser. A request without a token is
 refused if another site sent it, or if its Host is a name (DNS rebinding). A browser never adds a
 token by itself, because there is no cookie.
@@ -31,6 +35,8 @@ V1 = "/v1"  # the prefix of all paths, except those for monitoring and browsers
 DASHBOARD_PREFIX = "/page/"
 OPEN_PATHS = frozenset({"/healthz", "/readyz", "/version"})
 METRICS = "/metrics"
+# Local clients may always read these over TCP. The list of endpoints at / is the same everywhere.
+LOCAL_PATHS = frozenset({METRICS, "/"})
 CONFIG = "/config"
 REVISION = "/revision"
 SERVER_WAIT = "/server-wait"
@@ -41,6 +47,9 @@ READING = frozenset({"GET", "HEAD"})  # the methods that change nothing
 
 
 OTHER_SITE = "requests from other websites are refused"
+NOT_OVER_TCP = (
+    "on the node's host, use its Unix socket with sudo, or a gslb command of the node's version"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +97,7 @@ class AccessRequest:
     Attributes:
         path: The path of the matching route without `/v1`; "" if no route matches. The path in
             the request isn't used, because it can be spelled in many ways.
-        is_local: Whether it came from this host, or over the Unix socket.
+        is_local: Whether it came from this host, or over a Unix socket.
         dry_run: Whether it only previews a change.
     """
 
@@ -137,10 +146,16 @@ class AccessRequest:
 
 @dataclass(frozen=True, slots=True)
 class Denial:
-    """The reason why a request is refused. `sign_in` is set if a token would help."""
+    """The reason why a request is refused.
+
+    Attributes:
+        sign_in: Whether a token would help.
+        reader_socket: Whether the request would be allowed on the reader socket.
+    """
 
     text: str
     sign_in: bool = False
+    reader_socket: bool = False
 
 
 def denial(
@@ -149,6 +164,7 @@ def denial(
     *,
     metrics: bool,
     socket: bool,
+    local_reads: bool,
     permission: str,
 ) -> Denial | None:
     """Return why a request is refused; None if it is allowed.
@@ -158,6 +174,7 @@ def denial(
         identity: The owner of its token; None without a valid token.
         metrics: Whether the metrics are public.
         socket: Whether it came over the Unix socket, whose file permissions control access.
+        local_reads: Whether clients on this host may read without a token, by the way it came.
         permission: The message that says who may use the Unix socket.
     """
     if identity is not None:
@@ -171,7 +188,13 @@ def denial(
         return Denial("use an IP address or localhost in the URL, or sign in", sign_in=True)
     if request.from_browser and not request.from_dashboard:
         return Denial(OTHER_SITE)
-    return None if socket or not request.is_privileged else Denial(permission, sign_in=True)
+    if socket:
+        return None
+    if request.is_privileged:
+        return Denial(permission, sign_in=True)
+    if local_reads or request.path in LOCAL_PATHS:
+        return None
+    return Denial(NOT_OVER_TCP, sign_in=True, reader_socket=True)
 
 
 def _authenticated_denial(request: AccessRequest, identity: Identity) -> Denial | None:

@@ -14,6 +14,7 @@ need no certificate. The first byte of a connection identifies its protocol.
 """
 
 import asyncio
+import contextlib
 import logging
 import socket
 import ssl
@@ -24,6 +25,7 @@ from typing import Any, cast
 from aiohttp import hdrs, web
 from aiohttp.http import HttpProcessingError
 
+from gslb.admin import unix_socket
 from gslb.admin.accept_queue import AcceptQueue, default_capacity, refuse
 from gslb.admin.handlers import Handler
 from gslb.balancer.own_address import is_loopback
@@ -103,7 +105,8 @@ class AdminServer:
 
         self._sock = sock
         self._tls = tls
-        self._listener: ListeningSocket | None = None
+        self._listeners: list[ListeningSocket] = []
+        self._reader_name: str | None = None
         self._accept_queue = AcceptQueue(self._on_accepted, default_capacity())
         self._opening_connections = ClientConnections(CONNECTIONS_MAX)
         self._limit_log = LimitLog()
@@ -119,13 +122,27 @@ class AdminServer:
                 socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(1000 * IDLE_MAX_S)
             )
 
-        self._sock.setblocking(False)
-        self._sock.listen(BACKLOG)
-        self._listener = ListeningSocket(self._sock, self._accept_queue.add, ACCEPTS_PER_TURN)
+        self._listen(self._sock)
+
+    def reader_socket(self) -> str | None:
+        """Return the name of the reader socket, which the first call opens; None if that fails.
+
+        It leads to the same application, so its clients share their limits with those over TCP.
+        """
+        if self._reader_name is None and self._listeners:
+            with contextlib.suppress(OSError):  # the client is told to use a token or sudo
+                sock, self._reader_name = unix_socket.open_reader()
+                self._listen(sock)
+        return self._reader_name
+
+    def _listen(self, sock: socket.socket) -> None:
+        sock.setblocking(False)
+        sock.listen(BACKLOG)
+        self._listeners.append(ListeningSocket(sock, self._accept_queue.add, ACCEPTS_PER_TURN))
 
     async def close(self) -> None:
-        if self._listener is not None:
-            self._listener.close()
+        while self._listeners:
+            self._listeners.pop().close()
         self._accept_queue.close()
 
         # aiohttp doesn't know the connections that have no handler yet, so close them here.
@@ -137,7 +154,7 @@ class AdminServer:
 
     def _on_accepted(self, sock: socket.socket, source: str) -> None:
         """Serve an accepted socket. With TLS, wait for its first byte."""
-        context = self._tls()
+        context = None if sock.family == socket.AF_UNIX else self._tls()
         if context is None:
             self._start_handshake(sock, source, None)
             return

@@ -1,15 +1,21 @@
-"""The Unix socket of the admin API.
+"""The Unix sockets of the admin API.
 
 As with HAProxy's stats socket, anyone who can connect to it may change the node.
 
 Clients learn its path from `/version`. While a node is down, another account could respond at the
 node's address. A client therefore sends commands only to a process of root or of its own user, or
 to a socket in a directory that only root can create.
+
+Other accounts use the reader socket, on which they may do what a local client may do over TCP in a
+cluster without operators. Its name is abstract (unix(7)), so it has the reach of the loopback
+interface, and needs no directory that everybody can enter. A node names it when it refuses a read
+over TCP. It is trusted no more than the response that has named it, and is never sent a token.
 """
 
 import grp
 import os
 import pwd
+import re
 import socket
 import stat
 import struct
@@ -23,6 +29,9 @@ from gslb.model.listeners import ADMIN_SOCKET_PREFIX, UNIX
 
 MODE = 0o660
 RUN_DIRECTORY = Path("/run")  # has the RuntimeDirectory of each systemd unit
+READER_FIELD = "Gslb-Reader-Socket"  # in a 401, the name of the reader socket
+_READER_PREFIX = "gslb-reader-"
+_is_reader_name = re.compile(rf"{_READER_PREFIX}[0-9]{{1,20}}").fullmatch
 
 
 class NotTheNode(GslbError):
@@ -35,6 +44,18 @@ class NotTheNode(GslbError):
 def describe(path: str) -> AdminSocket:
     """Describe the socket for `/version`."""
     return AdminSocket(path, _file_mark(path))
+
+
+def open_reader() -> tuple[socket.socket, str]:
+    """Bind a reader socket, and return it with its name. Raises `OSError`."""
+    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    name = f"{_READER_PREFIX}{os.fstat(sock.fileno()).st_ino}"  # no other open socket has it
+    try:
+        sock.bind(f"\0{name}")
+    except OSError:
+        sock.close()
+        raise
+    return sock, name
 
 
 def permission(path: str) -> str:
@@ -110,6 +131,20 @@ def connect(socket_info: object, timeout_s: float) -> socket.socket | None:
         return connect_to(path, timeout_s)
     except OSError:
         return None
+
+
+def connect_reader(name: str, timeout_s: float) -> socket.socket | None:
+    """Connect to the reader socket with this untrusted name; None if it isn't on this host."""
+    if not _is_reader_name(name):
+        return None
+    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    sock.settimeout(timeout_s)
+    try:
+        sock.connect(f"\0{name}")
+    except OSError:
+        sock.close()
+        return None
+    return sock
 
 
 def installed_sockets(role: str) -> dict[str, str]:

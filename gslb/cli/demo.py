@@ -152,9 +152,9 @@ def _wait_until_ready(cluster: Cluster, signals: _Signals) -> None:
     has_answered = False
     while not signals.stop and time.monotonic() < deadline:
         cluster.check_running()
-        with contextlib.suppress(NoAnswer):
+        with contextlib.suppress(NoAnswer, client.RequestFailed):
             _require_own_node(url, cluster.folder)
-            view = get(f"{url}/v1/cluster").parse(ClusterResponse)
+            view = client.request(url, "/cluster", ClusterResponse)
             all_up = all(region.state is State.UP for region in view.regions)
             if view.nodes.reporting == node_count and all_up:
                 return

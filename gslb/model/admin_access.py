@@ -52,7 +52,9 @@ class AdminAccess:
     """
 
     operators: Annotated[
-        dict[Name, Operator], MaxLen(OPERATORS_MAX), doc("who may use it from other hosts, by name")
+        dict[Name, Operator],
+        MaxLen(OPERATORS_MAX),
+        doc("who may use it, by name; with any, `/v1/` needs a token over TCP"),
     ] = field(default_factory=dict)
     metrics: Annotated[
         Literal["signed-in", "open"],

@@ -53,9 +53,10 @@ class AdminAddresses:
                 outdated=self._reloads.outdated,
                 socket_path=self._context.sockets.admin_path,
                 trusted=trusted,
+                reader_socket=lambda: server.reader_socket(),  # noqa: PLW0108 - it is created below
             )
             app = api.make_app(routes)
-            server = (
+            server: AdminServer = (
                 AdminServer(app, sock) if trusted else AdminServer(app, sock, self._tls_context)
             )
             self._servers.append(server)

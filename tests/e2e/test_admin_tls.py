@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from gslb.cli.main import cli
 from gslb.tools.demo.clients import get
-from tests.support.clusters.sandbox import running, until
+from tests.support.clusters.sandbox import local_get, running, until
 from tests.support.tls.certificates import Authority
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -43,7 +43,8 @@ def test_a_reload_gives_the_address_a_certificate_and_commands_here_go_on(edge):
     box.file("gslb.yaml").add("admin/tls", {"certificates": [first.pair]})
     assert box.gslb("reload", "--node", box.admin).returncode == 0
     assert https_status(box, token, trusting) == 200
-    assert get(f"{box.admin}/v1/status").status == 200  # HTTP, from this host
+    assert get(f"{box.admin}/metrics").status == 200  # HTTP, from this host
+    assert local_get(f"{box.admin}/v1/status").status == 200
 
     def shown():
         with (

@@ -17,7 +17,7 @@ from gslb.tools.demo.clients import get
 from gslb.tools.drill.admin import DrilledEdge
 from tests.e2e.support.dashboard import DESK, PHONE, field, new_browser, opened, set_override
 from tests.e2e.support.demo import running_demo
-from tests.support.clusters.sandbox import FORK_SERVER, Sandbox, running, until
+from tests.support.clusters.sandbox import FORK_SERVER, Sandbox, local_get, running, until
 
 pytestmark = [
     pytest.mark.e2e,
@@ -71,11 +71,6 @@ async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_
         async with opened(browser, f"{sandbox.admin}/#token={made['secret']}") as page:
             await page.shows("Signed in as ada")
             assert "Unknown: the nodes share no Redis" in await page.section("busiest")
-            # as from another host, since this one may read without a token
-            await page.browser.call("Network.enable")
-            await page.browser.call(
-                "Network.setExtraHTTPHeaders", headers={"X-Forwarded-For": "192.0.2.1"}
-            )
             await page.browser.look("window.opened = 'before the restart'")
             await asyncio.to_thread(cluster.stop)
             await page.shows("edge-1 is not responding: showing data from")
@@ -179,8 +174,7 @@ async def test_the_token_is_only_in_the_session_storage(demo, browser):
     submit = "main.querySelector('input').value = '{}'; main.querySelector('button').click()"
     stored = "Object.values(sessionStorage)"
     async with opened(browser, sandbox.admin) as page:
-        await page.shows("You have read-only access")
-        await browser.look(click_footer)
+        await page.shows("Your token: ")
         await browser.look(submit.format("wrong"))
         await page.shows("Invalid token")
         assert await browser.look(stored) == []
@@ -189,14 +183,14 @@ async def test_the_token_is_only_in_the_session_storage(demo, browser):
         assert await browser.look(stored) == [token]
         assert (await browser.call("Network.getAllCookies"))["cookies"] == []
         await browser.look(click_footer)
-        await page.shows("You have read-only access")
+        await page.shows("Your token: ")
         assert await browser.look(stored) == []
 
 
 async def test_the_printed_url_signs_in_a_tab_that_is_already_open(demo, browser):
     sandbox, address = demo
     async with opened(browser, sandbox.admin) as page:
-        await page.shows("You have read-only access")
+        await page.shows("Your token: ")
         await browser.open(address)
         await page.shows("Signed in as")
         assert "token" not in await browser.look("location.href")
@@ -229,7 +223,7 @@ async def test_region_can_be_forced_down_and_restored_from_the_dashboard(demo, b
         await page.shows(
             r"eu-west\t0\s%\t0\s%\t0\t–", 40
         )  # no clients and no requests, not unknown
-        row = get(f"{page.node}v1/overrides").json()["overrides"][0]
+        row = local_get(f"{page.node}v1/overrides").json()["overrides"][0]
         assert row["author"] != "anonymous"
         await page.show("overrides/auto/eu-west")
         await page.click("End the override of eu-west")
@@ -506,8 +500,10 @@ async def test_html_in_override_reason_is_escaped(demo, browser):
 
 
 async def test_a_hundred_pages_leave_room_for_everybody_else(demo):
-    node = demo[1].partition("#")[0]
-    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as session:
+    node, _, token = demo[1].partition("#token=")
+    headers = {"Authorization": f"Bearer {token}"}
+    connector = aiohttp.TCPConnector(limit=0)
+    async with aiohttp.ClientSession(connector=connector, headers=headers) as session:
         pages = [await session.get(f"{node}v1/stream") for _ in range(100)]
         events = [await page.content.readuntil(b"\n\n") for page in pages]
         assert len({json.loads(one.removeprefix(b"data: "))["node"] for one in events}) == 1

@@ -14,10 +14,12 @@ from pathlib import Path
 import pytest
 
 from gslb.admin import client, unix_socket
+from gslb.admin.operators import fingerprint
 from gslb.balancer.primary_wait import RESTART_TIMEOUT_S
 from gslb.common.json_documents import to_json
 from gslb.model.listeners import ADMIN_SOCKET_PREFIX
 from gslb.runtime.sockets import open_unix
+from gslb.tools.demo.clients import get
 from tests.support.clusters.sandbox import free_port, running, until
 from tests.support.hosts.accounts import NOBODY, as_account, gslb_as
 from tests.support.http.http_stub import StubHandler, http_stub
@@ -105,6 +107,60 @@ def test_admin_changes_through_a_local_reverse_proxy_get_403(edge, tmp_path):
         # a command of this host through the proxy still reaches the node itself
         assert box.gslb("drain", "eu-west", "--node", f"http://127.0.0.1:{port}").returncode == 0
     assert [one["action"] for one in box.status()["overrides"]] == ["drain"]
+
+
+def add_operator(box):
+    operator = {"token": fingerprint("sesame"), "scope": "operate"}
+    box.file("gslb.yaml").add("admin", {"operators": {"ada": operator}})
+    assert box.gslb("reload", "--node", box.admin).returncode == 0
+
+
+@pytest.mark.needs("nginx")
+def test_with_operators_a_local_reverse_proxy_publishes_no_status(edge, tmp_path):
+    box, _, _ = edge
+    add_operator(box)
+    port = free_port()
+    plain = f"server {{ listen 127.0.0.1:{port}; location / {{ proxy_pass {box.admin}; }} }}"
+    with nginx_at(tmp_path, plain, "127.0.0.1", port):
+        for route in asked(port, "GET", "/")[1]["routes"]:
+            method, target = route.split()
+            if target.startswith("/v1/"):
+                assert asked(port, method, f"{target}?dry_run=yes")[0] == 401, route
+    for path in ("/healthz", "/version", "/metrics"):
+        assert get(box.admin + path).status == 200
+
+
+@pytest.mark.parametrize("token", ["", "of another cluster"])
+def test_with_operators_another_account_still_reads_and_previews(edge, monkeypatch, token):
+    box, _, _ = edge
+    add_operator(box)
+    monkeypatch.setenv("GSLB_ADMIN_TOKEN", token)
+    assert gslb_as(NOBODY, NOBODY, "status", "--node", box.admin)[0] == 0
+    order = functools.partial(
+        client.request_json, box.admin, "/overrides", method="POST", body=ORDER
+    )
+    assert as_account(NOBODY, NOBODY, lambda: order(dry_run="yes")) == (0, "")
+    code, text = gslb_as(NOBODY, NOBODY, "drain", "eu-west", "--node", box.admin)
+    assert (code, box.status()["overrides"]) == (2, [])
+    assert "use sudo, or join the group" in text
+    assert gslb_as(NOBODY, GROUP, "drain", "eu-west", "--node", box.admin)[0] == 0
+
+
+def test_the_reader_socket_allows_no_change_and_hides_the_configuration(edge):
+    box, _, _ = edge
+    add_operator(box)
+    name = get(f"{box.admin}/v1/status").headers[unix_socket.READER_FIELD.lower()]
+
+    def status_of(method, target):
+        with contextlib.closing(http.client.HTTPConnection("localhost")) as connection:
+            connection.sock = unix_socket.connect_reader(name, 10)
+            connection.request(method, target)
+            with connection.getresponse() as reply:
+                return reply.status
+
+    assert status_of("GET", "/v1/status") == 200
+    for method, target in [("GET", "/v1/config"), *changes(box)]:
+        assert status_of(method, target) == 401, target
 
 
 def test_the_socket_survives_the_end_of_control(edge):

@@ -95,7 +95,7 @@ def test_without_redis_an_override_reaches_both_edges_through_a_private_socket(d
 
 
 def read(demo, path):
-    status, body = request(demo.box.admin_port("edge-1"), "GET", f"/v1/{path}")
+    status, body = demo.request("GET", f"/v1/{path}")
     assert status == 200, body
     return body
 
@@ -124,7 +124,7 @@ def test_an_edge_lists_all_nodes_and_servers(demo):
     ids=["largest search", "longer search", "too many servers", "long address", "unknown region"],
 )
 def test_the_input_of_the_api_is_limited(demo, path, status):
-    assert request(demo.box.admin_port("edge-1"), "GET", f"/v1/{path}")[0] == status
+    assert demo.request("GET", f"/v1/{path}")[0] == status
 
 
 # Buttons
@@ -222,8 +222,8 @@ def test_no_other_website_and_nobody_without_the_token_can_kill(demo):
     for method, headers, status in attempts:
         assert request(port, method, "/v1/demo/eu-west/kill", headers)[0] == status, headers
     assert request(port, "GET", "/v1/demo", rebound)[0] == 401
-    # everybody here may preview
-    assert request(port, "POST", "/v1/demo/eu-west/kill?dry_run=yes")[0] == 200
+    assert request(port, "POST", "/v1/demo/eu-west/kill?dry_run=yes")[0] == 401
+    assert request(port, "POST", "/v1/demo/eu-west/kill?dry_run=yes", token)[0] == 200
     assert demo.region("eu-west")["running"]
     assert request(port, "POST", "/v1/demo/eu-west/start", token)[0] == 200
 
@@ -238,12 +238,14 @@ def test_only_regions_can_be_killed(demo, name):
 
 
 def test_only_the_edges_of_a_demo_have_the_buttons(demo, small):
+    token = {"Authorization": f"Bearer {demo.token}"}
+
     def found(port):
         statuses = [
-            request(port, "GET", path)[0]
+            request(port, "GET", path, token)[0]
             for path in ("/v1/demo", "/page/demo.js", "/page/demo.css")
         ]
-        statuses.append(request(port, "POST", "/v1/demo/eu-west/kill?dry_run=yes")[0])
+        statuses.append(request(port, "POST", "/v1/demo/eu-west/kill?dry_run=yes", token)[0])
         return set(statuses), "demo" in request(port, "GET", "/", BROWSER)[1]
 
     assert found(demo.box.admin_port("edge-1")) == ({200}, True)

@@ -20,7 +20,7 @@ from schemathesis.specs.openapi.checks import (
 from gslb.admin.operators import fingerprint
 from gslb.tools.demo.clients import get
 from tests.support.clusters.sample_edits import one_worker
-from tests.support.clusters.sandbox import ROOT, Sandbox, running, until
+from tests.support.clusters.sandbox import ROOT, Sandbox, local_get, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -108,10 +108,10 @@ def url(box):
 
 def state(url):
     """What orders change."""
-    status = get(f"{url}/v1/status").json()
+    status = local_get(f"{url}/v1/status").json()
     names = "overrides", "configuration", "reloads", "incarnation", "restarts_refused", "registry"
-    silences = [one["rule"] for one in get(f"{url}/v1/alerts").json()["silences"]]
-    events = get(f"{url}/v1/events").json()["events"]
+    silences = [one["rule"] for one in local_get(f"{url}/v1/alerts").json()["silences"]]
+    events = local_get(f"{url}/v1/events").json()["events"]
     orders = [one for one in events if one["kind"] in {"override", "silence", "configuration"}]
     held = [
         {key: value for key, value in one.items() if not key.endswith("_s")}
@@ -125,7 +125,8 @@ def state(url):
 
 
 def test_it_answers_as_its_document_says_whatever_it_is_asked(url):
-    """Changes are dry runs. They need no token on this host."""
+    """Changes are dry runs."""
+    headers = {"Authorization": f"Bearer {TOKEN['GSLB_ADMIN_TOKEN']}"}
     before, asked = state(url), 0
 
     def ask(case):
@@ -133,9 +134,10 @@ def test_it_answers_as_its_document_says_whatever_it_is_asked(url):
         asked += 1
         if case.method != "GET":
             case.query = {**(case.query or {}), "dry_run": "yes"}
-        case.validate_response(case.call(base_url=url, timeout=30), checks=CHECKS)
+        case.validate_response(case.call(base_url=url, headers=headers, timeout=30), checks=CHECKS)
 
-    for found in schemathesis.openapi.from_url(f"{url}/v1/openapi.json").get_all_operations():
+    document = schemathesis.openapi.from_url(f"{url}/v1/openapi.json", headers=headers)
+    for found in document.get_all_operations():
         operation = found.ok()
         can_be_wrong = len(operation.query) or operation.body
         modes = list(GenerationMode) if can_be_wrong else [GenerationMode.POSITIVE]
@@ -153,7 +155,7 @@ def test_it_answers_as_its_document_says_whatever_it_is_asked(url):
 
 
 def test_a_dry_run_of_every_change_says_what_it_would_do_and_does_nothing(box, url):
-    paths = get(f"{url}/v1/openapi.json").json()["paths"]
+    paths = local_get(f"{url}/v1/openapi.json").json()["paths"]
     known = {
         f"{method.upper()} {path}" for path, of in paths.items() for method in of if method != "get"
     }
@@ -182,7 +184,7 @@ def test_a_dry_run_of_every_change_says_what_it_would_do_and_does_nothing(box, u
 def test_the_page_has_what_the_document_says(url):
     page, document = (
         (ROOT / "docs/reference/api.md").read_text(),
-        get(f"{url}/v1/openapi.json").json(),
+        local_get(f"{url}/v1/openapi.json").json(),
     )
     wanted = "\n\n".join(tables(document)) + "\n"
     if not page.endswith(f"-->\n\n{wanted}"):

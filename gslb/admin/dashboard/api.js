@@ -54,7 +54,7 @@ export async function signIn(token) {
   const previous = sessionStorage.getItem(TOKEN_KEY);
   sessionStorage.setItem(TOKEN_KEY, token);
   try {
-    // On the node's own host, a wrong token gets the rights of an anonymous reader.
+    // Without operators, a wrong token gets the rights of a reader on the node's own host.
     const user = await get("/session");
     if (!user.name && !user.may_operate) throw new ApiError(401, {});
   } catch (error) {

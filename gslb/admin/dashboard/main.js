@@ -35,7 +35,6 @@ const VIEWS = {
   overrides: overridesView,
   time: timelineView,
 };
-const REVOKED = "Your token is no longer valid";
 const TOKEN_FRAGMENT = /^#token=(\S+)/;
 // A view whose refresh is this much overdue says how old it is.
 const LATE_MS = 5000;
@@ -43,6 +42,9 @@ const PRESS_MAX_MS = 3000;
 const CLICK_MS = 200;
 
 const main = document.getElementById("main");
+
+// A page without a token loses its access when the cluster gets its first operator.
+const whyRevoked = () => (state.user.name ? "Your token is no longer valid" : "");
 
 function currentRoute() {
   const [name, ...segments] = location.hash.slice(1).split("/");
@@ -210,7 +212,7 @@ let isOutdated = false;
 // Renders the current view in one step, once it has all its data, so that nothing flickers.
 // `reason` is "navigation", "selection" (by the user, within the view) or "refresh".
 async function render(reason) {
-  if (state.isRevoked) return showSignIn(REVOKED);
+  if (state.isRevoked) return showSignIn(whyRevoked());
   const { name, segments } = currentRoute();
   const thisRender = ++latestRender;
   isOutdated = false;
@@ -247,7 +249,7 @@ async function render(reason) {
 function refresh(change) {
   updateHeader();
   if (main.className === "signin") return;
-  if (change === "revoked") return showSignIn(REVOKED);
+  if (change === "revoked") return showSignIn(whyRevoked());
   const view = viewOf(currentRoute().name);
   if (change === "cluster") view.onClusterUpdate?.();
   if ((change === "steering" || change === "loaded") && !view.isCostly) isOutdated = true;
@@ -291,6 +293,7 @@ function showSignIn(message = "") {
       h(
         "p.muted",
         {},
+        "`gslb init` has put a token into access.json, and `gslb demo` prints a link with one. ",
         "`gslb generate token NAME` creates a token, and prints what to add to gslb.yaml.",
       ),
     ),

@@ -146,7 +146,7 @@ async def opened(browser, address, script=""):
         page = Page(browser, address)
         await page.resize(DESK)
         await browser.open(address)
-        await page.shows("Clients")
+        await page.shows("Clients|Your token: ")
         yield page
     finally:
         await browser.clear()

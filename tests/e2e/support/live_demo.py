@@ -93,14 +93,16 @@ class LiveDemo:
 
     def region(self, name: str) -> dict[str, Any]:
         """What the dashboard shows beside the region's button."""
-        _, state = request(self.box.admin_port("edge-1"), "GET", "/v1/demo")
+        _, state = self.request("GET", "/v1/demo")
         return next(region for region in state["regions"] if region["name"] == name)
 
     def click(self, region: str, action: str) -> tuple[int, dict[str, Any]]:
+        return self.request("POST", f"/v1/demo/{region}/{action}")
+
+    def request(self, method: str, path: str) -> tuple[int, Any]:
+        """Sends a request to the first edge, with the token."""
         headers = {"Authorization": f"Bearer {self.token}"}
-        return request(
-            self.box.admin_port("edge-1"), "POST", f"/v1/demo/{region}/{action}", headers
-        )
+        return request(self.box.admin_port("edge-1"), method, path, headers)
 
 
 @contextlib.contextmanager

@@ -126,7 +126,14 @@ class Reloads(reload_api.ReloadApi):
 
 
 def make_app(routes, *, access, socket_path="", trusted=False):
-    api = admin.AdminApi("edge-1", access, socket_path, trusted=trusted, outdated=lambda _: None)
+    api = admin.AdminApi(
+        "edge-1",
+        access,
+        socket_path,
+        trusted=trusted,
+        outdated=lambda _: None,
+        reader_socket=lambda: None,
+    )
     return api.make_app(routes)
 
 
@@ -151,8 +158,20 @@ class Served:
 async def serving(app, sock):
     server = AdminServer(app, sock)
     await server.start()
-    yield
+    yield server
     await server.close()
+
+
+class ReaderConnector(aiohttp.BaseConnector):
+    """Connects to the reader socket. uvloop's own call doesn't accept an abstract name."""
+
+    def __init__(self, server):
+        super().__init__()
+        self._name = server.reader_socket()
+
+    async def _create_connection(self, req, traces, timeout):
+        sock = unix_socket.connect_reader(self._name, 10)
+        return (await self._loop.create_unix_connection(self._factory, sock=sock))[1]
 
 
 def with_operator(token, access=AdminAccess):
@@ -165,7 +184,7 @@ def with_operator(token, access=AdminAccess):
 async def serve(tmp_path):
     async with contextlib.AsyncExitStack() as stack:
 
-        async def start(token=None, *, trusted=False, access=AdminAccess):
+        async def start(token=None, *, trusted=False, reader=False, access=AdminAccess):
             node = Node()
             path = str(tmp_path / f"{ADMIN_SOCKET_PREFIX}{next(numbers)}.sock")
             sock = open_unix(path, unix_socket.MODE)
@@ -182,8 +201,10 @@ async def serve(tmp_path):
                 socket_path=path,
                 trusted=trusted,
             )
-            await stack.enter_async_context(serving(app, sock))
+            server = await stack.enter_async_context(serving(app, sock))
             connector = aiohttp.UnixConnector(path) if trusted else None
+            if reader:
+                connector = ReaderConnector(server)
             client = await stack.enter_async_context(aiohttp.ClientSession(connector=connector))
             return Served(node, 0 if trusted else sock.getsockname()[1], client, path)
 
@@ -208,6 +229,13 @@ async def guarded(serve):
     """The TCP address of a node with an operator who may only read."""
     access = AdminAccess({"bob": Operator(operators.fingerprint("bob's"), "read")})
     return await serve("sesame", access=lambda: access)
+
+
+@pytest.fixture
+async def shared(serve):
+    """The reader socket of such a node, on which a request without a token may read."""
+    access = AdminAccess({"bob": Operator(operators.fingerprint("bob's"), "read")})
+    return await serve("sesame", reader=True, access=lambda: access)
 
 
 # What it says
@@ -577,7 +605,23 @@ async def test_with_a_token_a_change_needs_it_even_here(serve):
         assert (status, answer["WWW-Authenticate"]) == (401, "Bearer")
     assert api.node.reloads == 0
     assert (await said(api, "/v1/reload", method="POST", headers=TOKEN))[0] == 200
-    assert (await said(api, "/v1/status"))[0] == 200
+
+
+@pytest.mark.parametrize("headers", [{}, {"Authorization": "Bearer wrong"}])
+async def test_with_operators_reading_over_tcp_needs_a_token_even_here(guarded, headers):
+    for method, path in (("GET", "/v1/status"), ("POST", "/v1/reload?dry_run=yes")):
+        status, body = await said(guarded, path, method=method, headers=headers)
+        assert (status, body["remedy"]) == (401, operators.NOT_OVER_TCP)
+        assert (await said(guarded, path, method=method, headers=TOKEN))[0] == 200
+    assert (await said(guarded, "/healthz", headers=headers))[0] == 200
+    assert await metrics_status(guarded) == 200
+
+
+async def test_the_reader_socket_only_reads(shared):
+    assert (await said(shared, "/v1/status"))[0] == 200
+    assert (await said(shared, "/v1/status", headers={"Via": "1.1 proxy"}))[0] == 401
+    assert (await said(shared, "/v1/reload", method="POST"))[0] == 401
+    assert shared.node.reloads == 0
 
 
 @pytest.mark.parametrize("token", [None, "sesame"])
@@ -695,7 +739,10 @@ async def test_anonymous_dashboard_stream_limit_does_not_block_operators(monkeyp
     )
     sock = socket.create_server(("127.0.0.1", 0))
     url = f"http://127.0.0.1:{sock.getsockname()[1]}/v1/stream"
-    async with serving(app, sock), aiohttp.ClientSession() as client:
+    async with (
+        serving(app, sock) as server,
+        aiohttp.ClientSession(connector=ReaderConnector(server)) as client,
+    ):
         pages = [await client.get(url, headers=headers) for headers in ({}, {}, TOKEN)]
         assert [page.status for page in pages] == [200, 503, 200]
         for page in pages:
@@ -725,7 +772,7 @@ async def test_requests_that_never_send_their_body_lock_nobody_out(guarded, capl
         for _ in range(2 * admin.REQUESTS_MAX):
             await stack.enter_async_context(begun(guarded, b"GET /version HTTP/1.1", 100))
         assert await metrics_status(guarded) == 200
-        assert (await said(guarded, "/v1/status"))[0] == 200
+        assert (await said(guarded, "/v1/status", headers=TOKEN))[0] == 200
         assert (await said(guarded, "/v1/reload", method="POST", headers=TOKEN))[0] == 200
     assert await metrics_status(guarded) == 200
     assert not [record for record in caplog.records if record.exc_info]
@@ -742,20 +789,20 @@ async def test_a_body_that_does_not_come_gets_408(api, monkeypatch):
     "headers", [{}, {"Authorization": "Bearer bob's"}], ids=["no token", "a reader's token"]
 )
 async def test_slow_requests_of_others_lock_out_neither_operators_nor_metrics(
-    guarded, monkeypatch, headers
+    shared, monkeypatch, headers
 ):
     monkeypatch.setattr(admin, "REQUESTS_MAX", 1)
-    guarded.node.gate = asyncio.Event()
-    slow = asyncio.create_task(said(guarded, "/v1/answers", headers=headers))
-    await until(lambda: guarded.node.samples)
-    assert (await said(guarded, "/v1/status", headers=headers))[0] == 503
-    assert (await said(guarded, "/v1/status", headers=TOKEN))[0] == 200
-    assert await metrics_status(guarded) == 200
-    guarded.node.gate.set()
+    shared.node.gate = asyncio.Event()
+    slow = asyncio.create_task(said(shared, "/v1/answers", headers=headers))
+    await until(lambda: shared.node.samples)
+    assert (await said(shared, "/v1/status", headers=headers))[0] == 503
+    assert (await said(shared, "/v1/status", headers=TOKEN))[0] == 200
+    assert await metrics_status(shared) == 200
+    shared.node.gate.set()
     assert (await slow)[0] == 200
 
 
-async def test_an_operator_waits_for_one_dry_run_of_others_at_most(guarded, monkeypatch):
+async def test_an_operator_waits_for_one_dry_run_of_others_at_most(shared, monkeypatch):
     running = []
     gate = asyncio.Event()
 
@@ -766,13 +813,13 @@ async def test_an_operator_waits_for_one_dry_run_of_others_at_most(guarded, monk
 
     monkeypatch.setattr(Reloads, "_preview", preview_reload)
     requests = [
-        asyncio.create_task(said(guarded, "/v1/reload?dry_run=yes", method="POST"))
+        asyncio.create_task(said(shared, "/v1/reload?dry_run=yes", method="POST"))
         for _ in range(10)
     ]
     await until(lambda: running)
     requests.append(
         asyncio.create_task(
-            said(guarded, "/v1/reload?dry_run=yes&accept=a", method="POST", headers=TOKEN)
+            said(shared, "/v1/reload?dry_run=yes&accept=a", method="POST", headers=TOKEN)
         )
     )
     await until(lambda: True in running)
@@ -783,7 +830,7 @@ async def test_an_operator_waits_for_one_dry_run_of_others_at_most(guarded, monk
 
 @pytest.mark.parametrize(("headers", "served"), [({}, 16), (TOKEN, 64)], ids=["reader", "operator"])
 async def test_only_some_of_a_readers_requests_wait_for_an_expensive_route(
-    guarded, monkeypatch, caplog, headers, served
+    shared, monkeypatch, caplog, headers, served
 ):
     """16 are enough for as many dashboards, which all ask for their map after a change."""
     gate = asyncio.Event()
@@ -794,16 +841,16 @@ async def test_only_some_of_a_readers_requests_wait_for_an_expensive_route(
 
     monkeypatch.setattr(Reloads, "_preview", preview_reload)
     requests = [
-        asyncio.create_task(said(guarded, "/v1/reload?dry_run=yes", method="POST", headers=headers))
+        asyncio.create_task(said(shared, "/v1/reload?dry_run=yes", method="POST", headers=headers))
         for _ in range(70)
     ]
     await until(lambda: sum(request.done() for request in requests) >= 70 - served)
-    assert (await said(guarded, "/v1/status"))[0] == 200
+    assert (await said(shared, "/v1/status"))[0] == 200
     gate.set()
     statuses = [status for status, _ in await asyncio.gather(*requests)]
     assert (statuses.count(200), statuses.count(503)) == (served, 70 - served)
     assert caplog.text.count("limit reached") == 1
-    assert (await said(guarded, "/v1/reload?dry_run=yes", method="POST", headers=headers))[0] == 200
+    assert (await said(shared, "/v1/reload?dry_run=yes", method="POST", headers=headers))[0] == 200
 
 
 @pytest.mark.parametrize("revoked", [True, False])

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import socket
 import tempfile
 from pathlib import Path
 
@@ -118,3 +119,14 @@ def test_a_node_whose_folder_takes_no_socket_says_so(tmp_path, caplog):
     assert open_admin_socket(tmp_path / "gone", {}, Inherited()) == ([], "")
     assert f"can't create the socket {tmp_path}/gone/gslb-gone.sock: " in caplog.text
     assert "need a token" in caplog.text
+
+
+def test_only_an_open_reader_socket_is_connected_to():
+    sock, name = unix_socket.open_reader()
+    with sock, socket.socket(socket.AF_UNIX) as other:
+        sock.listen()
+        unix_socket.connect_reader(name, 1).close()
+        other.bind(f"\0{name}-other")
+        other.listen()
+        assert unix_socket.connect_reader(f"{name}-other", 1) is None
+    assert unix_socket.connect_reader(name, 1) is None  # as at the near end of an SSH tunnel

@@ -163,13 +163,10 @@ def wait_for(what: str, condition: Callable[[], object], deadline_s: float = STE
     sys.exit(f"FAILED: {what}: not within {deadline_s:g} s")
 
 
-def api(port: int, path: str, token: str = "") -> dict:
-    """Asks a node; with a token, it is a POST."""
-    request = urllib.request.Request(
-        f"http://127.0.0.1:{port}/v1{path}", method="POST" if token else "GET"
-    )
-    if token:
-        request.add_header("Authorization", f"Bearer {token}")
+def api(port: int, path: str, token: str, method: str = "GET") -> dict:
+    """Asks a node."""
+    request = urllib.request.Request(f"http://127.0.0.1:{port}/v1{path}", method=method)
+    request.add_header("Authorization", f"Bearer {token}")
     with HTTP.open(request, timeout=10) as response:
         return json.load(response)
 
@@ -209,17 +206,20 @@ def check_cluster(machine: Machine, token: str) -> None:
         wait_for(
             "five nodes",
             lambda: all(
-                api(port, "/cluster")["nodes"] == {"reporting": 5, "expected": 5} for port in ports
+                api(port, "/cluster", token)["nodes"] == {"reporting": 5, "expected": 5}
+                for port in ports
             ),
         )
         wait_for("Berlin gets eu-west", lambda: all(berlin_gets_eu_west()))
 
     def eu_west() -> dict:
         return next(
-            one for one in api(admin_ports[0], "/demo")["regions"] if one["name"] == "eu-west"
+            one
+            for one in api(admin_ports[0], "/demo", token)["regions"]
+            if one["name"] == "eu-west"
         )
 
-    api(admin_ports[0], "/demo/eu-west/kill", token)
+    api(admin_ports[0], "/demo/eu-west/kill", token, "POST")
     wait_for(
         "the failover", lambda: eu_west()["took_s"] is not None and not any(berlin_gets_eu_west())
     )
@@ -228,7 +228,7 @@ def check_cluster(machine: Machine, token: str) -> None:
         flush=True,
     )
     with step("after Start again, eu-west is back"):
-        api(admin_ports[0], "/demo/eu-west/start", token)
+        api(admin_ports[0], "/demo/eu-west/start", token, "POST")
         wait_for(
             "Berlin gets eu-west after its start",
             lambda: all(berlin_gets_eu_west()),

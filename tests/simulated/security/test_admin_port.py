@@ -3,11 +3,10 @@
 import contextlib
 import http.client
 import json
-import socket
 
 import pytest
 
-from gslb.admin import api, client
+from gslb.admin import api, client, unix_socket
 from gslb.admin.operators import STREAM, V1
 from tests.simulation.cluster import ADMIN_PORTS, RECEIVER, address
 from tests.simulation.programs import HTTP_PORT
@@ -28,9 +27,21 @@ BODIES = {
 }
 
 
-def without_token(cluster, node, method, target, body=None):
-    """Return the status and the text of a response over TCP, as any local account gets them."""
+def connect_as_reader(cluster, node):
+    """Return a connection to the reader socket, which any local account can make."""
     connection = http.client.HTTPConnection("127.0.0.1", PORTS[node], timeout=30)
+    with cluster.on(node):
+        with contextlib.closing(connection):
+            connection.request("GET", "/v1/session")
+            with connection.getresponse() as refusal:
+                name = refusal.headers[unix_socket.READER_FIELD]
+        connection.sock = unix_socket.connect_reader(name, 30)
+    return connection
+
+
+def without_token(cluster, node, method, target, body=None):
+    """Return the status and the text of a response, as any local account gets them."""
+    connection = connect_as_reader(cluster, node)
     with cluster.on(node), contextlib.closing(connection):
         connection.request(method.upper(), target, body and json.dumps(body))
         response = connection.getresponse()
@@ -110,7 +121,8 @@ def test_commands_work_while_other_accounts_have_taken_all_their_slots(cluster, 
     cluster.start()
     cluster.wait_ready()
     monkeypatch.setattr(api, "REQUESTS_MAX", 1)
-    with cluster.on("edge-1"), socket.create_connection(("127.0.0.1", PORTS["edge-1"])) as held:
+    held = connect_as_reader(cluster, "edge-1").sock
+    with cluster.on("edge-1"), held:
         # This request keeps its slot while it waits for the frozen region.
         held.sendall(b"GET /v1/cluster/server-metrics HTTP/1.1\r\nHost: localhost\r\n\r\n")
         cluster.freeze("dublin")

@@ -323,6 +323,6 @@ def test_a_change_over_tcp_needs_the_token(cluster):
     server = f"/servers/web/{FIRST}"
     for method, path in (("POST", "/servers"), ("PATCH", server), ("DELETE", server)):
         assert call(cluster, method, path, {"weight": 2}, over_tcp=True)[0] == 401
-    assert call(cluster, "GET", "/servers", over_tcp=True)[0] == 200
+    assert call(cluster, "GET", "/servers", over_tcp=True)[0] == 401
     assert call(cluster, "PATCH", server, {"weight": 3}, over_tcp=True, token=TOKEN)[0] == 200
     assert call(cluster, "POST", f"{server}/reset")[0] == 200

@@ -17,7 +17,13 @@ from tests.simulation.crowds import PATIENCE_S, Crowd, locate_crowds, start_crow
 from tests.simulation.helpers import FROZEN_FAILOVER_S, configure, during_commands, start
 from tests.simulation.outcomes import between, error_rate, moved_share
 from tests.simulation.processes import clock
-from tests.simulation.programs import BROKEN_PATH, HTTP_PORT, FiniteServer, ServerWithDatabase
+from tests.simulation.programs import (
+    BROKEN_PATH,
+    HTTP_PORT,
+    TOKEN,
+    FiniteServer,
+    ServerWithDatabase,
+)
 from tests.simulation.trace import NEAREST
 
 IRISH_CLIENT = "11.0.1.7"
@@ -431,7 +437,7 @@ def test_no_dashboard_gets_a_region_that_is_down_without_its_problem(new_cluster
     start(cluster)
     with cluster.on("edge-1") as node:
         connection = http.client.HTTPConnection(urlsplit(admin_url(node)).netloc, timeout=10)
-        connection.request("GET", "/v1/stream")
+        connection.request("GET", "/v1/stream", headers={"Authorization": f"Bearer {TOKEN}"})
     with contextlib.closing(connection), connection.getresponse() as stream:
         cluster.wait(kill_after_s)
         cluster.kill("dublin")

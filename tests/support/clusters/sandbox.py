@@ -24,13 +24,14 @@ from collections.abc import Callable, Iterator
 from functools import cache
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import dns.exception
 
 from gslb.admin import unix_socket
 from gslb.config.compile.plan import edge_settings
 from gslb.config.load import load
-from gslb.tools.demo.clients import NoAnswer, get, query_dns
+from gslb.tools.demo.clients import HttpReply, NoAnswer, get, query_dns
 from gslb.tools.demo.cluster import Cluster
 from tests.support.clocks.wrong_clock import with_clock_site
 from tests.support.clusters.constants import NO_GRADUAL_RETURN, constants_environment
@@ -142,6 +143,23 @@ def _is_running(pid: int) -> bool:
     return state not in {"T", "Z"}
 
 
+def local_get(url: str) -> HttpReply:
+    """Like `get`, for the admin API of a node that may have operators: as a local account, without a token."""
+    reply = get(url)
+    reader = unix_socket.connect_reader(reply.headers.get(unix_socket.READER_FIELD.lower(), ""), 30)
+    if reader is None:
+        return reply
+    with contextlib.closing(http.client.HTTPConnection("localhost")) as connection:
+        connection.sock = reader
+        try:
+            connection.request("GET", urlsplit(url)._replace(scheme="", netloc="").geturl())
+            response = connection.getresponse()
+            headers = {name.lower(): value for name, value in response.getheaders()}
+            return HttpReply(response.status, headers, response.read())
+        except (OSError, http.client.HTTPException) as error:
+            raise NoAnswer(f"{url} gives no answer: {error}") from error
+
+
 def settled_status(admin_url: str) -> dict:
     """Return `/v1/status` of a node, at a moment when its workers have applied all that it shows.
 
@@ -152,7 +170,7 @@ def settled_status(admin_url: str) -> dict:
     """
     deadline = time.monotonic() + WORKERS_FOLLOW_S * patience()
     while True:
-        status = json.loads(get(f"{admin_url}/v1/status").body)
+        status = json.loads(local_get(f"{admin_url}/v1/status").body)
         lagging = [
             process["title"]
             for process in status.get("processes", ())

@@ -7,11 +7,10 @@ from unittest.mock import patch
 from click.testing import CliRunner, Result
 
 from gslb.cli.main import cli
-from gslb.tools.demo.clients import get
 from gslb.tools.demo.cluster import Cluster
 from tests.support.clusters.constants import NO_PREFIX_TABLES
 from tests.support.clusters.sample_edits import without_ap_south
-from tests.support.clusters.sandbox import Sandbox, until
+from tests.support.clusters.sandbox import Sandbox, local_get, until
 
 PATIENT = {
     "store.redis.TIMEOUT_S": 10,
@@ -66,7 +65,8 @@ def wait_for_nodes(count: int, *admin_urls: str) -> None:
     """Waits until each of these nodes hears so many, itself included."""
     until(
         lambda: all(
-            get(f"{url}/v1/cluster").json()["nodes"]["reporting"] == count for url in admin_urls
+            local_get(f"{url}/v1/cluster").json()["nodes"]["reporting"] == count
+            for url in admin_urls
         ),
         30,
         f"{count} nodes",

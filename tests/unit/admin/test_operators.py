@@ -30,11 +30,19 @@ def refused(
     is_local=False,
     metrics=False,
     socket=False,
+    local_reads=True,
 ):
     """Why it is refused, "" if it isn't; "sign in: " comes first if that would help."""
     fields = CIMultiDict({"Host": "edge-1.example.com:9470", **dict(headers)})
     request = AccessRequest(method, path, fields, is_local=is_local)
-    reason = denial(request, operator, metrics=metrics, socket=socket, permission="use sudo")
+    reason = denial(
+        request,
+        operator,
+        metrics=metrics,
+        socket=socket,
+        local_reads=local_reads,
+        permission="use sudo",
+    )
     return "" if reason is None else "sign in: " * reason.sign_in + reason.text
 
 
