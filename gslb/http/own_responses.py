@@ -34,6 +34,7 @@ ERRORS = {
     "request_timeout": (408, "the request did not arrive in time"),
     "body_too_large": (413, "the request's body is larger than is allowed here"),
     "route_differs": (MISDIRECTED, "in this region, the host doesn't get the route of its service"),
+    "wrong_region": (MISDIRECTED, "this region doesn't serve the host; connect again"),
     "bad_rewrite": (500, "the route's rewrite made the request target invalid"),
     "internal_error": (500, "an unexpected error has occurred; the node's log has the details"),
     "rate_limited": (429, "too many requests; try again after the time in Retry-After"),

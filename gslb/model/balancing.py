@@ -674,6 +674,19 @@ class Buffers:
 
 
 @dataclass(frozen=True, slots=True)
+class ForeignHost:
+    """A host of a service that doesn't list this region.
+
+    Attributes:
+        service: The name of that service.
+        regions: If the host is from the service's `urls`, the regions that have it there.
+    """
+
+    service: str
+    regions: frozenset[str] | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class RegionFailoverRule:
     """What happens to requests while the region drains or has no servers left.
 
@@ -698,6 +711,9 @@ class RegionFailoverRule:
             it. The host is one in ``own``, or "" for those that belong to no service.
         hides_clients: Whether a region that may get the requests can't verify the addresses of
             their clients, and so sees them all come from this region.
+        foreign_hosts: The hosts and wildcards of the services that don't list this region, and with
+            None those of the others, which may be more specific. Empty if there is no such service.
+        foreign: The rule for forwarding their requests, if any. Its pools are also in ``pools``.
     """
 
     mode: Literal["proxy", "redirect", "refuse"] = "proxy"
@@ -711,11 +727,13 @@ class RegionFailoverRule:
     of_route: Mapping[int, str] = field(default_factory=dict)
     steered_as: Mapping[tuple[str, str], str] = field(default_factory=dict)
     hides_clients: bool = False
+    foreign_hosts: Mapping[str, ForeignHost | None] = field(default_factory=dict)
+    foreign: RegionFailoverRule | None = None
 
     @property
     def steered(self) -> Mapping[str, Service]:
         """All services for which clients are located and regions are chosen."""
-        return {**self.services, **self.shared}
+        return {**self.services, **self.shared, **(self.foreign.services if self.foreign else {})}
 
 
 @dataclass(frozen=True, slots=True)

@@ -50,6 +50,8 @@ class Plan:
         balancer: The proxy of a region node, or None on an edge.
         reference_rules: During a trial, by service, the balancer whose routes and access rules are
             known to work; see balancer/routing/new_denials.py.
+        kept_hosts: During a trial, the `foreign_hosts` that the region still serves, because it does
+            with the confirmed revision.
         forwarding: The proxy of the front door.
         session_secret: Signs session cookies. It is the same on every node.
         old_session_secrets: Are still accepted, but sign nothing.
@@ -75,6 +77,7 @@ class Plan:
     corrections: Mapping[str, Location] = field(default_factory=dict)
     balancer: Balancer | None = None
     reference_rules: Mapping[str, Balancer] = field(default_factory=dict)
+    kept_hosts: frozenset[str] = frozenset()
     forwarding: Forwarding = field(default_factory=Forwarding)
     session_secret: bytes = field(default=b"", repr=False)
     old_session_secrets: tuple[bytes, ...] = field(default=(), repr=False)

@@ -1,8 +1,8 @@
-"""Decides when long connections leave a region, and ends them (rules 27 and 34).
+"""Decides when long connections leave a region, and ends them (rules 27, 34 and 39).
 
 An ordinary request ends by itself, and its client's next one goes to the right region. A long
-connection would stay for days. So it has to leave when its region loses the lead or is held, and
-when its session has to leave a drain, which after `force down` is at once.
+connection would stay for days. So it has to leave when its region loses the lead or the service,
+or is held, and when its session has to leave a drain, which after `force down` is at once.
 
 - A WebSocket is asked to reconnect, and any other tunnel is closed (tunnel.py).
 - A gRPC call or an event stream gets FINISH_S, and is then cut off. Nothing in a call says whether

@@ -90,6 +90,7 @@ _COPY_WINS = COPY_WON, "a copy of a failed or slow GET has a good response"
 TRANSITIONS: Mapping[PlacementState, Sequence[tuple[PlacementState, str]]] = {
     HERE: (
         # In the steps of the request's route (rules.py):
+        (EVACUATED, "its service doesn't list this region; then it takes no other step"),
         (AT_LEADER, "another region leads the service, which isn't paused or awaiting a leader"),
         (EVACUATED, "the request is free, and this region awaits a manual failback"),
         (MOVED, "the request is free, and a drill takes its client"),

@@ -274,7 +274,9 @@ class Proxy:
 
     def _primaries(self) -> tuple[object, ...]:
         """Return the facts that decide which regions may execute a service's writes."""
-        return self.primary_gate.leaders, self._world.status.held, self.failover.moved_services
+        failover = self.failover
+        held = self._world.status.held
+        return self.primary_gate.leaders, held, failover.moved_services, failover.foreign_table
 
     def _serves_locally(self, pool: str) -> bool:
         """Whether a pool serves its requests; otherwise they go to other regions."""
@@ -355,6 +357,7 @@ class Proxy:
         self.limiter.configure(balancer, counters)
         secrets = plan.session_secret, *plan.old_session_secrets
         self.sticky.configure(balancer, self.pools)
+        self.failover.configure(plan)
         self._rules.counting_steps = counting_steps(plan, counters)
         self._rules.configure(balancer, self.pools, secrets)
         self._tick()

@@ -5,6 +5,7 @@ RequestHandler carries out their verdict.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 from typing import cast
@@ -104,7 +105,7 @@ class Rules:
         path = exchange.target.decode("latin-1")
         if "?" in path:
             path = path[: path.index("?")]
-        route = self._router.find(exchange.host, path)
+        route = self._find(exchange.host, path)
         if route is None:
             return self._no_route
         if route.is_conditional:
@@ -149,11 +150,22 @@ class Rules:
         if any(route.cors for route in routes):
             self._choose = partial(_choose_for_cors, self._router)
         self._failover.routes_compiled(self._router)
+        foreign = self._foreign_route(balancer, secrets)
+        self._find = self._failover.foreign_hosts.before(self._router.find, foreign)
 
         # If only the conditions of a route rule a request out, it may still leave in a drain.
         checks = tuple(self._checks(_NOT_FOUND))
         self._no_route = self._not_found(checks)
         self._unmatched = self._not_found(checks, self._leave_in_drain, self._restrict_client)
+
+    def _foreign_route(self, balancer: Balancer, secrets: Sequence[bytes]) -> CompiledRoute:
+        """Return the route of regions/boundary.py. Only the balancer's own access rule applies."""
+        route = CompiledRoute(_NOT_FOUND, cast("ProxyPool", None), self._runtime)
+        access = AccessControl(replace(balancer, routes=()), secrets)
+        checks = (_verify_client, partial(_check_access, access)) if balancer.access else ()
+        route.steps = *checks, self._restrict_client, self._failover.to_own_regions
+        route.shedding_steps = route.steps_after_login = route.steps
+        return route
 
     def _not_found(self, checks: Sequence[Step], *shedding: Step) -> CompiledRoute:
         route = CompiledRoute(_NOT_FOUND, cast("ProxyPool", None), self._runtime)

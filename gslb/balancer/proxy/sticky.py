@@ -280,7 +280,8 @@ class StickySessions:
 
     def session_of(self, exchange: HttpExchange) -> bytes | None:
         """Return the id of the request's sticky session in this region, if it has one."""
-        session = self.session_in(exchange.pool, exchange)
+        # A request can be forwarded to another region without having a pool here.
+        session = self.session_in(exchange.pool, exchange) if exchange.pool else None
         return session.id if isinstance(session, LocalSession) else None
 
     def session_in(self, pool: ProxyPool, request: Request) -> SessionLocation:

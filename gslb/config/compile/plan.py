@@ -12,6 +12,7 @@ from operator import attrgetter
 from typing import Any, Literal
 
 from gslb.config.compile.balancer import compile_balancer, session_cookies
+from gslb.config.compile.foreign_services import with_foreign_services
 from gslb.config.compile.forwarding import (
     compile_forwarding,
     compile_service_names,
@@ -185,6 +186,7 @@ def compile_plan(
             admins=admins,
             service_names=compile_service_names(config, doors, regions[region], shared),
         )
+        balancer = with_foreign_services(balancer, config, regions, services)
         forwarding = Forwarding()
 
     has_redis = bool(config.state.redis or config.state.sessions_redis)

@@ -29,6 +29,7 @@ from gslb.steering.spillover import has_spillover_limits
 POOL = "@failover"
 SESSIONS = "@sessions"
 FENCED = "@failover-to"
+FOREIGN = "@foreign"
 # For a service and a host that fails over with it, the services whose fences apply, by name.
 _Users = dict[tuple[str, str], dict[str, Service]]
 _UNSERVED = frozenset({MISDIRECTED})
@@ -127,6 +128,36 @@ def compile_region_failover(
         of_route,
         steered_as,
         hides_clients=not servers.keys().isdisjoint(untrusting),
+    )
+
+
+def compile_foreign_rule(
+    foreign: Mapping[str, Service], services: Mapping[str, Service], ca: str, *, http2: bool
+) -> RegionFailoverRule:
+    """Compile `RegionFailoverRule.foreign`.
+
+    Args:
+        foreign: Services that don't list this region, each with the regions that it may forward to.
+        services: All services, by name.
+        ca: See `compile_region_failover`.
+        http2: See `region_pool`.
+    """
+    regions = {one.name: one for service in foreign.values() for one in service.regions}
+    servers = {
+        name: region_server(one, direct_addresses(one, services)) for name, one in regions.items()
+    }
+    sets = {frozenset({name}) for name in regions}
+    for service in foreign.values():
+        sets.update((service.region_names, *_fenced_sets(service)))
+    names = {one: f"{FOREIGN}-{'+'.join(sorted(one))}" for one in sorted(sets, key=sorted)}
+    return RegionFailoverRule(
+        services=foreign,
+        pools={
+            name: region_pool(name, [servers[one] for one in sorted(members)], ca, http2=http2)
+            for members, name in names.items()
+        },
+        pool_of={name: names[service.region_names] for name, service in foreign.items()},
+        fenced_pools=names,
     )
 
 

@@ -20,6 +20,7 @@ from gslb.common.logs import is_repeat
 from gslb.common.tasks import SerialExecutor
 from gslb.common.telemetry import SeriesTable
 from gslb.common.text import some_names
+from gslb.config.compile.foreign_services import kept_hosts
 from gslb.config.compile.plan import compile_plan, needs_restart
 from gslb.config.files.revisions import STATE_FILE, LoadedRevision, Revisions
 from gslb.config.files.texts import Revision
@@ -106,6 +107,7 @@ class Plans(Component):
         config, loaded, replaced = inherited.get(CONFIG, at_start)
         series, rows = inherited.get(SERVERS, (SeriesTable(), {}))
         self.config: Config = config
+        self._before_trial: Config | None = None  # the confirmed configuration, during a trial
         self.plan: Plan
         self.loaded: LoadedRevision = loaded
         self.revisions: Revisions = inherited.get(REVISIONS, context.revisions)
@@ -218,6 +220,13 @@ class Plans(Component):
             self.plan = replace(self.plan, reference_rules=rules)
             self._rebuild_pools()
 
+    def trial_confirmed(self) -> None:
+        """Build a new Plan without what only a trial needs, unless the current one has none of it."""
+        self._before_trial = None
+        if self.plan.reference_rules or self.plan.kept_hosts:
+            self.plan = replace(self.plan, reference_rules={}, kept_hosts=frozenset())
+            self._rebuild_pools()
+
     def _rebuild_pools(self) -> None:
         """Build the next Plan of a region node, without compiling the configuration again."""
         assert self.plan.balancer is not None
@@ -250,6 +259,8 @@ class Plans(Component):
                 "a sticky session ends when its client comes to another region: nodes share no key",
                 extra={"remedy": "set secrets.cookie, see docs/howto/sessions.md"},
             )
+        if self._before_trial is not None:
+            plan = replace(plan, kept_hosts=kept_hosts(plan, self._before_trial, config))
         secret, *old_secrets = self._session_secrets(config)
         plan = replace(
             plan,
@@ -377,6 +388,10 @@ class Plans(Component):
         self, config: Config, loaded: LoadedRevision, author: str, *, is_rollback: bool
     ) -> None:
         """Apply `config`, which was made from `loaded`, for the operator `author` if known."""
+        if self.revisions.on_trial is None:
+            self._before_trial = None
+        elif self.loaded.version == self.revisions.confirmed.version:
+            self._before_trial = self.config
         plan = self._compile(config)
         previous = self.config
         self.config = config

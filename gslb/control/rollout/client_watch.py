@@ -148,7 +148,7 @@ class ClientWatch:
     def confirm(self) -> None:
         """Forget the levels of the revision that was confirmed until now, and its rules."""
         self._comparison = None
-        self._plans.set_reference_rules({})
+        self._plans.trial_confirmed()
         self._votes.counter = None
         self._confirmed_levels = {}
 

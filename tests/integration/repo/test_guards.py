@@ -427,6 +427,13 @@ GUARDS = [
         OTHER_HOSTS_TESTS,
     ),
     Guard(
+        39,
+        "gslb/balancer/proxy/regions/boundary.py",
+        "find(host, path) if self[host] is None else foreign",
+        "find(host, path)",
+        "tests/integration/balancer/proxy/test_proxy_boundary.py",
+    ),
+    Guard(
         26,
         "gslb/cli/process.py",
         "standard_error.install()",

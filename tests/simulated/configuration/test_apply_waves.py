@@ -17,6 +17,7 @@ from tests.simulation.canaries import (
 from tests.simulation.cluster import address
 from tests.simulation.crowds import Crowd
 from tests.simulation.faults import PRIMARY_PATH, set_primary
+from tests.simulation.http_clients import responding_servers
 from tests.simulation.outcomes import error_rate
 from tests.simulation.trace import NEAREST
 from tests.support.tls.certificates import Authority
@@ -240,3 +241,28 @@ def test_a_service_gains_the_policy_leader_together_with_the_route_of_its_check(
     assert findings(result) == [f"unreachable/virginia/{address('virginia-a')}/{NEAREST}/leader"]
     cluster.wait(10)
     assert [request for request in cluster.trace.requests if request.result != "200"] == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("swaps", [False, True], ids=["move", "swap"])
+def test_no_request_fails_while_a_service_changes_its_region(new_cluster, swaps):
+    cluster = restartable(new_cluster, edge_count=2)
+
+    def place(first, second):
+        check = {"type": "http", "path": "/"}
+        services = {NEAREST: {"regions": [first]}, OTHER: {"regions": [second]}}
+        services = {name: {**one, "check": check} for name, one in services.items()}
+        services["both.example.com"] = {"regions": ["dublin", "virginia"]}
+        cluster.file("gslb.yaml").set("services", services)
+
+    place("dublin", "virginia")
+    crowds = [
+        Crowd("dublin", 3, from_s=0, service=service, ignores_ttl=True)
+        for service in (NEAREST, OTHER)
+    ]
+    visit(cluster, *crowds)
+    place("virginia", "dublin" if swaps else "virginia")
+    apply(cluster, "--accept", "clients-move,new-addresses", exit_code=0)
+    cluster.wait(5)
+    assert error_rate(cluster.trace.requests) == 0
+    assert responding_servers(cluster, "dublin").keys() == {"virginia-web-1"}

@@ -2,6 +2,7 @@
 
 Begin with the table in ../placement.py. These modules notice that a request should leave, or wait:
 
+- boundary.py: its service doesn't list this region.
 - primary.py: another region leads its service, none does, or it is paused (pauses.py).
 - spillover.py: its pool keeps only a share of the clients, or a drill moves them.
 - region_retry.py: it has failed or is slow, and a copy may do better elsewhere.

@@ -30,8 +30,9 @@ from gslb.balancer.proxy.placement import (
 from gslb.balancer.proxy.regions.facts import KnownRegions, RequestFacts, RequestSite
 from gslb.balancer.sessions.session import Session, after_drills, lives_in, states_for
 from gslb.model import Address, Destination, PoolSpillover, Region, Server, ServicePool, State
+from gslb.model.balancing import ForeignHost
 from gslb.steering.hashing import client_unit
-from gslb.steering.restrictions import follows_leader
+from gslb.steering.restrictions import follows_leader, needs_hold
 from gslb.steering.traffic_weight import excess, spills_over, traffic_weight_of
 
 
@@ -159,6 +160,38 @@ def forwardable_site(
     if follows_leader(regions.rule.services[site.service].chain):
         return Obstacle.HAS_LEADER
     return site
+
+
+def choose_own_region(
+    request: RequestFacts, host: ForeignHost, client: Address, known: KnownRegions, now: float
+) -> RegionTarget | Obstacle:
+    """Return the region that DNS would give the client of a foreign service: see boundary.py."""
+    regions, status = known.foreign, known.status
+    if request.is_from_region:
+        return Obstacle.SECOND_HOP
+    if regions is None or host.service not in regions.rule.services:
+        return Obstacle.NO_REGION
+
+    # Only the region of a URL is known to have a route for its host.
+    names = regions.rule.services[host.service].region_names
+    excluded = names - (host.regions or names)
+    query = _Query(request.host, RequestSite(host.service, host.service), client, now)
+    steered = _steer(query, regions, excluded)
+    if steered is None:
+        return Obstacle.NO_REGION
+
+    # A standby must get nothing because we can't reach the primary, until that is held (rule 34).
+    service = regions.plan.services[host.service]
+    for other in service.region_names - {steered.region.name} if not host.regions else ():
+        health = status.of(service.name, other)
+        is_usable = other in names and (not health or health.state in (State.UP, State.UNKNOWN))
+        if not is_usable and needs_hold(service, other, status):
+            return Obstacle.NO_REGION
+
+    pool = steered.pool
+    if excluded or service.is_active_passive:  # a retry must not reach another region
+        pool = regions.rule.fenced_pools[frozenset({steered.region.name})]
+    return RegionTarget(EVACUATED, pool, steered.server)
 
 
 class _Query(NamedTuple):

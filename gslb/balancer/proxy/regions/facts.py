@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from gslb.balancer.pool import PoolState
 from gslb.balancer.self_report import has_servers
-from gslb.model import Address, Decision, Region, Route, State, World
+from gslb.model import Address, Decision, Region, RegionFailoverRule, Route, State, World
 from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.restrictions import needs_hold
 
@@ -83,16 +83,24 @@ class KnownRegions:
         world: World,
         steering: DecisionCache[BestRegion | None],
         pools: Mapping[str, PoolState],
+        rule: RegionFailoverRule | None = None,
     ) -> None:
         assert world.plan.balancer is not None
         self._balancer = world.plan.balancer
         self.plan = world.plan
         self.status = world.status
         self.here = self._balancer.region
-        self.rule = self._balancer.region_failover
+        self.rule = rule or self._balancer.region_failover
         self.steering = steering
         self.pools = pools
         self.is_draining = self.status.draining and bool(self.rule.services)
+
+    @cached_property
+    def foreign(self) -> KnownRegions | None:
+        """The same for the services that don't list this region, if it forwards their requests."""
+        if (rule := self.rule.foreign) is None:
+            return None
+        return KnownRegions(World(self.plan, self.status), self.steering, self.pools, rule)
 
     @cached_property
     def has_servers_here(self) -> bool:

@@ -14,6 +14,9 @@ access rule or a rate limit there may refuse for as long as the delay lasts.
 
 The DNS step of a drill is shorter than the delay, and has to see clients arrive elsewhere. So there,
 the connections from before the step wait only for the TTL.
+
+A second instance follows the services that don't list this region (boundary.py), as if it were held
+for them.
 """
 
 import math

@@ -13,11 +13,13 @@ from gslb.balancer.proxy.exchange import (
     CompiledRoute,
     Forward,
     HttpExchange,
+    Refusal,
     RegionRedirect,
     ServedHere,
 )
 from gslb.balancer.proxy.placement import FAILED_OVER
 from gslb.balancer.proxy.regions import local_service
+from gslb.balancer.proxy.regions.boundary import ForeignHosts
 from gslb.balancer.proxy.regions.destinations import (
     Failover,
     ForDrain,
@@ -29,10 +31,11 @@ from gslb.balancer.proxy.regions.destinations import (
     Obstacle,
     Purpose,
     RegionTarget,
+    choose_own_region,
     choose_region,
     forwardable_site,
 )
-from gslb.balancer.proxy.regions.facts import KnownRegions, RequestFacts, best_region
+from gslb.balancer.proxy.regions.facts import KnownRegions, RequestFacts, RequestSite, best_region
 from gslb.balancer.proxy.regions.goaway_delay import GoawayDelay
 from gslb.balancer.proxy.regions.hop import HopSigner
 from gslb.balancer.proxy.regions.sites import SiteFinder
@@ -49,6 +52,7 @@ from gslb.http.region_hop import RegionHop
 from gslb.http.request import host_name
 from gslb.http.signed_urls import is_presigned
 from gslb.model import Address, Plan, Region, Service, State, World
+from gslb.model.balancing import ForeignHost
 from gslb.model.regions import authority
 from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.geo.locate import Locator
@@ -93,8 +97,10 @@ class RegionFailover:
         is_held: Whether this region is held for manual failback of any service.
         moved_services: See `local_service.moved_services`.
         is_standby: Whether it is in `Status.standbys` for any.
+        foreign_table: That of `foreign_hosts`; empty before the first Plan.
     """
 
+    foreign_hosts: ForeignHosts  # `configure` sets it
     # `swap` sets these.
     sites: SiteFinder
     hop: HopSigner
@@ -110,9 +116,16 @@ class RegionFailover:
         self.is_held = False
         self.moved_services = frozenset[str]()
         self.is_standby = False
+        self.foreign_table: Mapping[str, ForeignHost | None] = {}
         self._goaway_delay = GoawayDelay()
+        self._foreign_goaway_delay = GoawayDelay()
 
     # Worlds
+
+    def configure(self, plan: Plan) -> None:
+        """Prepare for a new Plan, before its routes are compiled."""
+        self.foreign_hosts = ForeignHosts(plan)
+        self.foreign_table = self.foreign_hosts.table
 
     def routes_compiled(self, router: Router[CompiledRoute]) -> None:
         """Note the routes of the Plan that the next `swap` brings."""
@@ -143,6 +156,9 @@ class RegionFailover:
         self.moved_services = local_service.moved_services(self.regions)
         self.is_standby = any(self.regions.here in names for names in status.standbys.values())
         self._goaway_delay.follow(self.regions, self.moved_services, self._runtime.clock())
+        if (known := self.regions.foreign) is not None:
+            left = frozenset(known.rule.services)
+            self._foreign_goaway_delay.follow(known, left, self._runtime.clock())
 
         # Keep retries from regions that are down or drain. The pool for sessions is exempt, because
         # a draining region still serves its sessions.
@@ -152,9 +168,11 @@ class RegionFailover:
             for name, region in status.regions.items()
             if region.state not in (State.UP, State.UNKNOWN)
         }
-        self._failover_pools = [pools[name].state for name in pools if name != rule.sessions]
-        for state in self._failover_pools:
+        states = {name: pools[name].state for name in pools if name != rule.sessions}
+        for state in states.values():
             state.update(state.pool, unavailable, {}, self._runtime.clock())
+        foreign = rule.foreign.pools if rule.foreign else {}
+        self._failover_pools = [state for name, state in states.items() if name not in foreign]
 
     def _bind_metrics(self, counters: Counters) -> None:
         """Look up the cells of the metrics, which can move with each Plan."""
@@ -203,7 +221,9 @@ class RegionFailover:
         return local_service.leader_service(self._facts(exchange), self.regions)
 
     def must_leave(self, exchange: HttpExchange) -> bool:
-        """See `local_service.must_leave`."""
+        """See `local_service.must_leave`. A reload may also have made its service foreign."""
+        if self.foreign_table and self.foreign_hosts[exchange.host]:
+            return True
         if not self.is_held or exchange.is_signed_check:
             return False
         client = _address_of(self.hop.client_of(exchange))
@@ -318,6 +338,27 @@ class RegionFailover:
         self._count("proxied", is_check=is_check)
         is_unserved = target.state is FAILED_OVER
         client = client._replace(keeps_session=keeps_session, is_unserved=is_unserved)
+        return self._forward(exchange, request, client, target)
+
+    def to_own_regions(self, exchange: HttpExchange) -> Forward | Refusal:
+        """Forward or refuse a request for a foreign service. See boundary.py."""
+        host = self.foreign_hosts[exchange.host]
+        assert host is not None
+        site = RequestSite(host.service, host.service, is_service_name=True)
+        request = RequestFacts(
+            host_name(exchange.host), site, exchange.route.config, exchange.is_from_region
+        )
+        client = self.hop.client_of(exchange)
+        now = self._runtime.clock()
+        target = choose_own_region(request, host, _address_of(client), self.regions, now)
+
+        # The connection of another node also carries the requests of other clients.
+        is_of_node = exchange.hop is not None and not exchange.has_invalid_signature
+        is_delayed = self._foreign_goaway_delay.applies_to(exchange.connection, now)
+        if not is_of_node and (isinstance(target, Obstacle) or not is_delayed):
+            _close_after_response(exchange)
+        if isinstance(target, Obstacle):
+            return Refusal.of("wrong_region")
         return self._forward(exchange, request, client, target)
 
     def to_leader(self, exchange: HttpExchange, leader: str) -> Forward | None:

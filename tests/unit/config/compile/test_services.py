@@ -53,7 +53,8 @@ def test_regions_reach_each_other_at_their_own_addresses(tmp_path):
     west = WEST.replace("http://127.0.0.1:8101", "https://west.example.com")
     east = EAST.replace("http://east.example.net", "https://east.example.com")
     compiled = plan(tmp_path, "west", www=OWN, **{"west.yaml": west, "east.yaml": east})
-    (pool,) = compiled.balancer.region_failover.pools.values()
+    rule = compiled.balancer.region_failover
+    (pool,) = (rule.pools[name] for name in set(rule.pool_of.values()))
     assert [server.addresses for server in pool.servers] == [("198.51.100.10",)]
     assert [region.ipv4 for region in compiled.services["east.example.com"].regions] == [
         ("198.51.100.10",)
