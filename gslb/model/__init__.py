@@ -98,6 +98,7 @@ from gslb.model.world import (
     Plan,
     RegionStatus,
     ServerFlags,
+    StartWait,
     Status,
     World,
     service_of,

@@ -221,6 +221,22 @@ class ServerFlags(NamedTuple):
     is_kept_open: bool = False
 
 
+class StartWait(NamedTuple):
+    """How long HTTP requests wait after a cold start: see control/rollout/start_wait.py.
+
+    Attributes:
+        until: When the wait ends in any case, on the monotonic clock.
+        generation: The Plan that ends it, once control knows that. A Status may overtake its Plan.
+    """
+
+    until: float
+    generation: int | None = None
+
+    def is_over(self, plan_generation: int, now: float) -> bool:
+        has_plan = self.generation is not None and plan_generation >= self.generation
+        return has_plan or now >= self.until
+
+
 @dataclass(frozen=True, slots=True)
 class Status:
     """Which regions and servers are up.
@@ -268,6 +284,7 @@ class Status:
             (health/regions/serving.py). Unlike with `draining`, it forwards none to another region.
         awaits_servers: Whether this node has just started, and may lack the changes of servers that the
             other nodes of its region know. It serves, but isn't ready.
+        start_wait: Set if this node may have missed a revision. The front door reads it, too.
         stale: Whether the states of the regions are only the last known ones.
         pool_spillover: The pools of this node that have failed or slow requests, or spill over.
         full_regions: For the pools of this node, the other regions that have no room for spillover.
@@ -316,6 +333,7 @@ class Status:
     session_share: float = 1.0
     is_withdrawn: bool = False
     awaits_servers: bool = False
+    start_wait: StartWait | None = None
     stale: bool = False
     pool_spillover: Mapping[ServicePool, PoolSpillover] = field(default_factory=dict)
     full_regions: Mapping[ServicePool, frozenset[str]] = field(default_factory=dict)

@@ -77,6 +77,7 @@ from gslb.control.rollout.geo_updates import GeoUpdates
 from gslb.control.rollout.host_files import HostFiles
 from gslb.control.rollout.reload_api import ReloadApi
 from gslb.control.rollout.server_precheck import ServerPreCheck
+from gslb.control.rollout.start_wait import StartWaitControl
 from gslb.control.state_files import StateFiles
 from gslb.control.status.api import TOTALS, AdminView
 from gslb.control.status.client_map_api import ClientMap
@@ -168,6 +169,7 @@ class Components:
             # The configuration
             plans,
             self.reloads,
+            self.start_wait,
             ReloadApi(context, self.reloads, self.store.sync.outbox),
             ConfigMapReloads(context.config_directory, self.reloads),
             bundles,
@@ -429,6 +431,10 @@ class Components:
             evaluate,
         )
         self.dnssec_keys.signing = self.signing
+        is_cold_start = not (restarts or context.old_workers)
+        self.start_wait = StartWaitControl(
+            context, plans, members, evaluate, is_cold_start=is_cold_start
+        )
         self.reloads = Rollout(
             context,
             plans,
@@ -438,6 +444,7 @@ class Components:
             self.regions,
             members,
             self.signing.sign_config,
+            self.start_wait,
         )
         self.certificates = CertificateWatcher(
             context.node,
@@ -469,7 +476,7 @@ class Components:
                 self.servers,
                 self._traffic,
                 members,
-                is_new_start=not (restarts or context.old_workers),
+                is_new_start=is_cold_start,
             )
             views = PoolViews(
                 plans, publisher, self._registry, self._traffic, self.overrides.servers

@@ -214,6 +214,7 @@ class StatusEvaluator:
             servers=self._evaluate_servers(),
             server_flags=components.servers.flags(is_draining=bool(drain_reason)),
             awaits_servers=components.awaits_servers(now),
+            start_wait=components.start_wait.status,
             stale=components.regions.health.stale,
             draining=bool(drain_reason),
             breakers=components.breakers.states(),

@@ -11,7 +11,8 @@ Measurements show that it is fast because of these choices:
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import ClassVar
 
 from gslb.balancer.proxy.abandoned import keep_slot_if_running
 from gslb.balancer.proxy.bodies.uploads import remove_chunking
@@ -34,11 +35,11 @@ from gslb.http.listeners.http_server import (
     PIPELINED,
     TUNNEL,
 )
-from gslb.http.own_responses import ERRORS
+from gslb.http.own_responses import ERRORS, REGION_PATHS
 from gslb.http.probe_token import has_token
 from gslb.http.region_hop import FIELD as HOP_FIELD
 from gslb.http.request_head import CHUNKED, NO_SPECIALS, RequestHead
-from gslb.http.scheduler import LARGE_READ_BYTES, OVERLOADED_S
+from gslb.http.scheduler import LARGE_READ_BYTES, OVERLOADED_S, Task
 from gslb.http.socket_reader import LONG_READ_BYTES, SLOW_SINK, unacknowledged_bytes
 from gslb.model import BuiltinLimit
 
@@ -225,14 +226,17 @@ class Connection(ClientSide):
             self._shed("too_many_connections", data)
             return
 
-        self.phase = DEFERRED
-        self._deferred_at = runtime.now
-        self._buffer = data
         queue = runtime.scheduler.probes if is_probe else runtime.scheduler.requests
-        queue.submit(self._start_deferred)
+        self._wait_in(queue.submit, data)
+
+    def _wait_in(self, submit: Callable[[Task], None], data: bytes) -> None:
+        self.phase = DEFERRED
+        self._deferred_at = self.runtime.now
+        self._buffer = data
+        submit(self._start_deferred)
 
     def _start_deferred(self) -> None:
-        """Start a request that `_defer` has queued, or refuse it if it has waited too long."""
+        """Start a request that has been queued or held, or refuse it if it has waited too long."""
         # The connection may have closed while the request was in the queue.
         if self.phase != DEFERRED or (self.transport.is_closing() and not self._defers_write()):
             return
@@ -668,3 +672,25 @@ class Connection(ClientSide):
         elif self.phase == IDLE:
             # A new connection may still send one request, but it may be an edge's spare one.
             self.deadline = min(self.deadline, idle_deadline + FIRST_REQUEST_S)
+
+
+class HeldConnection(Connection):
+    """A connection that was opened while requests wait after a cold start: see start_hold.py.
+
+    Afterwards it turns into an `ordinary` one, so that no later request pays for a check.
+    """
+
+    __slots__ = ()
+    ordinary: ClassVar[type[Connection]] = Connection
+
+    def _accept(self, data: bytes, head: RequestHead) -> None:
+        runtime = self.runtime
+        if not runtime.start_hold.is_active:
+            self.__class__ = self.ordinary  # type: ignore[assignment]
+            self._accept(data, head)
+        elif head.target in REGION_PATHS or has_token(
+            data[: head.end], runtime.clients.probe_tokens
+        ):
+            super()._accept(data, head)
+        else:
+            self._wait_in(runtime.start_hold.add, data)

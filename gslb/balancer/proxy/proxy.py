@@ -21,7 +21,7 @@ from gslb.balancer.proxy.auth.logins import Logins
 from gslb.balancer.proxy.auth.passwords import PasswordChecker
 from gslb.balancer.proxy.bodies.mirror import RequestMirroring
 from gslb.balancer.proxy.bodies.spool import SpoolStorage
-from gslb.balancer.proxy.connection import Connection
+from gslb.balancer.proxy.connection import Connection, HeldConnection
 from gslb.balancer.proxy.handler import SharedComponents
 from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.long_connections import LongConnections
@@ -431,6 +431,8 @@ class Proxy:
         self, scheme: bytes = b"http", source: str = "", listener_address: str = ""
     ) -> asyncio.Protocol:
         """Create the protocol for a client connection. See Connection for the arguments."""
+        if self.runtime.start_hold.is_active:
+            return HeldConnection(self._shared, scheme, source, listener_address)
         return Connection(self._shared, scheme, source, listener_address)
 
     @property
@@ -797,6 +799,7 @@ class Proxy:
     def close(self) -> None:
         """Abort all connections, and stop the periodic work."""
         self._timer.cancel()
+        self.runtime.start_hold.close()
         self.runtime.sweeper.close()
         if self.runtime.access_log is not None:
             self.runtime.access_log.close(wait=True)

@@ -7,6 +7,7 @@ compute them.
 from collections.abc import Callable, Mapping
 
 from gslb.balancer.failed_requests import FailureTable
+from gslb.balancer.proxy.start_hold import StartHold
 from gslb.balancer.routing.request_limits import RequestLimits
 from gslb.common.metrics import CODES
 from gslb.common.request_logs.request_log import renewed
@@ -52,6 +53,7 @@ class Runtime(HttpServer):
         self.self_report = b""  # the body of the region's well-known URL
         self.full_self_report = b""  # the same for the cluster's own probes, if it has more
         self.is_ready = True  # see READY_PATH
+        self.start_hold = StartHold(clock)
         self.failures = FailureTable()
         self.scheduler = get_scheduler()
         # The group of a connection is its phase, and the pool at whose server it has a request.

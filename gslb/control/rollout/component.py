@@ -64,6 +64,7 @@ from gslb.control.rollout.models import (
     RolloutStatus,
 )
 from gslb.control.rollout.server_precheck import ServerPreCheck
+from gslb.control.rollout.start_wait import StartWaitControl
 from gslb.errors import ConfigError, ConfigProblem
 from gslb.model.findings import ConfigFinding, accept_option, refuse_unaccepted, unaccepted
 from gslb.model.problems import Problem, Subject
@@ -71,7 +72,6 @@ from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.shared_memory import HUPS, HUPS_ANSWERED, READY
 
-CHECK_INTERVAL_S = 0.5
 RESTART_POLL_S = 0.05
 # An urgent value reaches a distant Redis in this time. A node waits for that before a change that
 # could cut it off, since it may be the only one that passes on the command's step.
@@ -125,7 +125,9 @@ class Rollout(Component):
         regions: RegionMonitor,
         members: Members,
         sign_config: Callable[[Config], Awaitable[None]],
+        start_wait: StartWaitControl,
     ) -> None:
+        self.start_wait = start_wait
         self._sign_config = sign_config
         self._context = context
         self.plans = plans
@@ -171,10 +173,11 @@ class Rollout(Component):
 
     async def run(self) -> None:
         while True:
-            await asyncio.sleep(CHECK_INTERVAL_S)
+            await asyncio.sleep(self.start_wait.check_interval_s)
             async with self.plans.reload_lock:
                 self._join()
-                if not self.is_starting:  # other nodes may yet report a newer confirmation
+                # Otherwise other nodes may yet report a newer confirmation.
+                if not self.is_starting or self.start_wait.knows_newest():
                     self.update(transitions.catching_up(self.plans.revisions))
                 with contextlib.suppress(ConfigError):  # it is logged and reported
                     await self._activate()
@@ -841,6 +844,7 @@ class Rollout(Component):
             keys=tuple(key[:KEY_PREFIX] for key in self.plans.deploy_keys),
             unsaved=self._context.directory.unsaved.get(STATE_FILE, ""),
             reload_due=self._is_reload_due,
+            is_settled=self._members.knows_enough(time.monotonic()),
         )
 
     def report(self) -> Mapping[str, object]:

@@ -91,6 +91,7 @@ class ConfigurationState:
     keys: Annotated[Names, doc("the beginning of each key in `deploy.pub`")] = ()
     unsaved: Annotated[Text, doc("why it can't write its revisions to its disk")] = ""
     reload_due: Annotated[Flag, doc("whether it has just started, and has yet to reload")] = False
+    is_settled: Annotated[Flag, doc("whether it has had the time to hear all other nodes")] = False
 
 
 CONFIGURATION: ReportField[ConfigurationState | None] = declare_field(

@@ -189,7 +189,7 @@ def missing_digest(revisions: Revisions) -> str | None:
     """Return the digest of the texts that a node needs next, if it needs any."""
     if (pending := revisions.pending) and not pending.revision.packed:
         return signed_digest(pending.revision)
-    if _is_behind(revisions) and not revisions.newest.packed:
+    if is_behind(revisions) and not revisions.newest.packed:
         return signed_digest(revisions.newest)
     return None
 
@@ -216,7 +216,8 @@ def with_texts(revisions: Revisions, texts: Mapping[str, str]) -> Revisions:
 # What a node does by itself
 
 
-def _is_behind(revisions: Revisions) -> bool:
+def is_behind(revisions: Revisions) -> bool:
+    """Whether there is a newer confirmed bundle, which the node hasn't declined."""
     newest = revisions.newest
     known = revisions.confirmed.version, revisions.declined.version
     return bool(newest.manifest) and newest.version not in known
@@ -225,7 +226,7 @@ def _is_behind(revisions: Revisions) -> bool:
 def catching_up(revisions: Revisions) -> Revisions:
     """Begin to use the newest confirmed bundle, if the node has missed it and has its texts."""
     newest = revisions.newest
-    if revisions.pending or not _is_behind(revisions) or not newest.packed:
+    if revisions.pending or not is_behind(revisions) or not newest.packed:
         return revisions
     author = manifest_of(newest.manifest).author
     return replace(

@@ -20,7 +20,7 @@ from itertools import chain
 from typing import cast
 
 from gslb.balancer.primary_wait import FAILOVER_LAG_S, RETRY_DELAY_S
-from gslb.balancer.proxy.connection import Connection
+from gslb.balancer.proxy.connection import Connection, HeldConnection
 from gslb.balancer.proxy.exchange import (
     CompiledRoute,
     HttpExchange,
@@ -140,6 +140,7 @@ class ForwardingProxy(Proxy):
             for result in ("redirected", "forwarded")
         }
         self._report_region()
+        self.runtime.start_hold.follow(world)
 
         # A region that was forced down still works, so its requests are left to finish.
         down = {
@@ -158,6 +159,8 @@ class ForwardingProxy(Proxy):
         self, scheme: bytes = b"http", source: str = "", listener_address: str = ""
     ) -> asyncio.Protocol:
         del listener_address  # only the routes of a region match listeners
+        if self.runtime.start_hold.is_active:
+            return HeldForwardingConnection(self._shared, scheme, source)
         return ForwardingConnection(self._shared, scheme, source)
 
     def _new_rules(self) -> Rules:
@@ -501,6 +504,13 @@ class ForwardingConnection(Connection):
 
     def _new_handler(self) -> RequestHandler:
         return ForwardingHandler(self._shared, self)
+
+
+class HeldForwardingConnection(HeldConnection, ForwardingConnection):
+    """A client connection that was opened while requests wait after a cold start."""
+
+    __slots__ = ()
+    ordinary = ForwardingConnection
 
 
 class ForwardingHandler(RequestHandler):

@@ -114,7 +114,9 @@ class FrontDoor(RedirectServer):
         self.cell_307 = counters.index("gslb_frontdoor_requests_total", code=307)
         self._active_cell = counters.index("gslb_frontdoor_active_connections")
 
-    def protocol(self, scheme: bytes = b"http", source: str = "") -> FrontDoorConnection:
+    def protocol(self, scheme: bytes = b"http", source: str = "") -> asyncio.Protocol:
+        if self.proxy.runtime.start_hold.is_active:
+            return self.proxy.protocol(scheme, source)  # it can hold a request, and also redirects
         return FrontDoorConnection(self, scheme, source)
 
     @property

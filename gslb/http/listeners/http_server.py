@@ -49,7 +49,7 @@ KEEPALIVE_S = 75.0
 #   FLUSHING   the client has not read the last response,         -> IDLE
 #              or its next request starts soon
 #   TUNNEL     the server has switched protocols                  -> CLOSED
-#   DEFERRED   the worker is congested: waits in a run queue      -> IDLE
+#   DEFERRED   the worker is congested, or has just started       -> IDLE
 #   LINGERING  the last response is written: waits until the client closes
 # Any phase can also lead to LINGERING or CLOSED.
 IDLE, PARTIAL, BUSY, FLUSHING, TUNNEL, LINGERING, CLOSED, DEFERRED = range(8)

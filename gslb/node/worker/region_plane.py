@@ -87,6 +87,7 @@ class RegionPlane(DataPlane):
             )
             proxy.passwords.set_users(self._users)
             proxy.swap(world)
+            proxy.runtime.start_hold.follow(world)
             # This must precede the first request: fences don't apply to clients without a location.
             self._update_locator(proxy, world.plan)
             for pool, entries in self._early_sessions.items():
@@ -111,6 +112,7 @@ class RegionPlane(DataPlane):
             )
         else:
             self._proxy.swap(world)
+            self._proxy.runtime.start_hold.follow(world)
         if world.plan is not self._plan and self._proxy is not None and self._forwarder is not None:
             self._plan = world.plan
             self._update_locator(self._proxy, world.plan)

@@ -27,8 +27,6 @@ from gslb.errors import InvalidBundle
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 
-CHECK_INTERVAL_S = 0.5
-
 
 class BundleSync(Component):
     """Takes steps from the admin API and from the reports of other nodes.
@@ -59,7 +57,7 @@ class BundleSync(Component):
 
     async def run(self) -> None:
         while True:
-            await asyncio.sleep(CHECK_INTERVAL_S)
+            await asyncio.sleep(self._reloads.start_wait.check_interval_s)
             self.read_steps()
             revisions = self._plans.revisions
             now = time.monotonic()
