@@ -8,6 +8,7 @@ import pytest
 from gslb.balancer.proxy.connection import Connection
 from gslb.model import StartWait, Status, World
 from tests.support.clocks.async_wait import until
+from tests.support.http.http2_client import Http2Client
 from tests.support.proxy.proxy_harness import FAST, one_response, parsed, plan_of, pool_of, talk
 
 GET = b"GET /a HTTP/1.1\r\nHost: a\r\n\r\n"
@@ -69,3 +70,16 @@ async def test_the_check_of_a_service_does_not_wait(start, backend):
     follow(running, running.plan, 600)
     check = LAST.replace(b"Host:", b"X-Gslb-Probe: gslb-token\r\nHost:")
     assert parsed(await talk(running.port, check)).status == 200
+
+
+async def test_each_stream_of_http_2_is_held(http2, backend):
+    old, new = await backend(), await backend()
+    running = await http2(old)
+    follow(running, running.plan, 600)
+    async with Http2Client(running.port) as client:
+        streams = [client.request(), client.request(method="POST", end=False)]
+        await client.send(streams[1], b"body")
+        await is_held(running, 2)
+        follow(running, plan_of(pool_of([new]), generation=2), 600, generation=2)
+        assert [(await client.reply(one)).status for one in streams] == [200, 200]
+    assert (old.heads, sorted(new.bodies)) == ([], [b"", b"body"])
