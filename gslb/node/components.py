@@ -164,6 +164,7 @@ class Components:
             unpack(last_totals) if last_totals is not None else {},
         )
         bundles = BundleSync(context, self.reloads, self.members)
+        passwords = PasswordWatcher(context.node, publisher.renew)
 
         self.all += [
             # The configuration
@@ -189,7 +190,9 @@ class Components:
             self.view,
             self.workers,
             self._host,
-            NodeMonitor(context, plans, self._host, self.members, self.store.watchers),
+            NodeMonitor(
+                context, plans, self._host, self.members, self.store.watchers, passwords.users
+            ),
             *filter(None, (self._traffic, self._server_history)),
             self._traffic_monitor,
             self._problems,
@@ -239,7 +242,7 @@ class Components:
             # The certificates come before the probes, which use their keys.
             self.certificates,
             self.automatic_certificates,
-            PasswordWatcher(context.node, publisher.renew),
+            passwords,
             self.regions.names,
             self.regions,
             self.services,

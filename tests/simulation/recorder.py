@@ -56,6 +56,7 @@ from tests.simulation.trace import APPS, IN_BOTH, NEAREST
 from tests.simulation.watchers import add_watcher, claim
 from tests.support.control import sample_drill
 from tests.support.control.reports import full_payload
+from tests.support.proxy.passwords import sha1_line
 
 SIZE = {"edge_count": 2, "region_count": 3, "round_trip_s": 0.02}
 RECORDED_NODES = "edge-1", "dublin-a"  # their state directories
@@ -120,6 +121,9 @@ def prepare(cluster: Cluster) -> None:
     file.update("balancer/pools/web", sticky={"by": "header:User"}, scaling=scaling)
     file.add("balancer/pools/pods", {"discover": discover})
     file.add("balancer/limits", {"users": limit})
+    cluster.file("htpasswd").path.write_bytes(sha1_line("ada", "ada"))
+    login = {"match": {"path": "/admin/*"}, "pool": "web", "auth": {"basic": {"file": "htpasswd"}}}
+    file.update("balancer", routes=[login, {"match": {}, "pool": "web"}])
 
     file = cluster.file("virginia.yaml")
     server = {"host": address("virginia-web-1"), "port": HTTP_PORT, "max_connections": 2}

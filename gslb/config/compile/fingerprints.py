@@ -7,9 +7,9 @@ a reader of the store can't guess a short secret.
 
 import dataclasses
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum
-from functools import cache
+from functools import cache, partial
 from hashlib import blake2b
 from typing import Any, get_args, get_type_hints
 
@@ -17,6 +17,7 @@ from pydantic import AfterValidator, BaseModel
 
 from gslb.config.schema.config import Config
 from gslb.model.keys import Hint
+from gslb.model.passwords import Users
 from gslb.model.types import path
 
 REGIONS_MAX = 64  # regions with their own fingerprint; a report has little room for more
@@ -42,16 +43,7 @@ def fingerprints(config: Config, *, edge: bool) -> dict[str, str]:
     """Return a node's fingerprints by kind; see `KINDS` in control/cluster/nodes/differences.py."""
     config = config.as_written()
     secrets = config.secrets
-    key = blake2b(
-        "".join(secrets.cluster[:1]).encode(), digest_size=32, person=_PERSONALIZATION
-    ).digest()
-
-    def fingerprint(*values: object) -> str:
-        data = _canonical(values).encode()
-        return blake2b(
-            data, digest_size=_DIGEST_BYTES, key=key, person=_PERSONALIZATION
-        ).hexdigest()
-
+    fingerprint = partial(_fingerprint, secrets.cluster)
     images = {origin: image.digest for origin, image in config.zone_images.items()}
     # The notes have paths, and a cached zone has none. Leaving their key out would change every
     # fingerprint.
@@ -78,6 +70,21 @@ def fingerprints(config: Config, *, edge: bool) -> dict[str, str]:
             }
         )
     return result
+
+
+def users_fingerprint(users: Users, cluster_keys: Sequence[str]) -> str:
+    """Return the fingerprint of a password file, whatever its comments and the order of its lines.
+
+    Without a cluster key, anybody could test guesses against it, so it then covers only the names.
+    """
+    return _fingerprint(cluster_keys, users.hashes if cluster_keys else set(users.hashes))
+
+
+def _fingerprint(cluster_keys: Sequence[str], *values: object) -> str:
+    secret = "".join(cluster_keys[:1]).encode()
+    key = blake2b(secret, digest_size=32, person=_PERSONALIZATION).digest()
+    data = _canonical(values).encode()
+    return blake2b(data, digest_size=_DIGEST_BYTES, key=key, person=_PERSONALIZATION).hexdigest()
 
 
 def _canonical(value: Any) -> str:

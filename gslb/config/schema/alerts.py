@@ -337,8 +337,8 @@ class RulesSection(Section):
     )
     node_differs: AlertRule = _row(
         AlertRule(for_s=600.0),
-        "a node's settings, keys, GeoIP data or version differ for longer than a "
-        "rollout takes. A different cookie key pages, since clients are logged out",
+        "a node's settings, keys, password files, GeoIP data or version differ for longer than "
+        "a rollout takes. A different cookie key pages, since clients are logged out",
     )
     resource_shortage: AlertRule = _row(
         AlertRule(for_s=60.0),

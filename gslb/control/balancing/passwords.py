@@ -53,6 +53,10 @@ class PasswordWatcher(Component):
         self._readings: dict[str, _Reading] = {}  # those of the last check
         self._in_use: dict[str, _Reading] = {}
 
+    def users(self) -> dict[str, Users]:
+        """Return the users that the workers have, by the path of their file."""
+        return _users_of(self._in_use)
+
     def configure(self, plan: Plan) -> None:
         routes = plan.balancer.routes if plan.balancer is not None else ()
         logins = (route.access.auth for route in routes)

@@ -117,6 +117,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             "keys": ["AAAAAAAA"],
         },
         "summary": {"version": "0.3.0", "configuration": "0a1b2c"},
+        "password_files": {"htpasswd": "0a1b2c"},
         "stopped_by": "ada",
         "serving": {
             "is_drained": True,

@@ -2,23 +2,37 @@
 
 import asyncio
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
 from typing import Any
 
 from gslb import __version__
-from gslb.config.compile.fingerprints import fingerprints
+from gslb.common.report_fields import NAME_MAX
+from gslb.common.text import one_line
+from gslb.config.compile.fingerprints import fingerprints, users_fingerprint
 from gslb.config.files.credentials import Credential
 from gslb.config.schema.config import Config
 from gslb.control.cluster.members import Members
-from gslb.control.cluster.nodes.differences import Difference, NodeComparison, comparable_entries
+from gslb.control.cluster.nodes.differences import (
+    Difference,
+    NodeComparison,
+    comparable_entries,
+    password_entries,
+)
 from gslb.control.cluster.nodes.host_resources import HostMonitor
-from gslb.control.cluster.nodes.models import SUMMARY, NodeMonitorStatus
+from gslb.control.cluster.nodes.models import (
+    PASSWORD_FILES,
+    PASSWORD_FILES_MAX,
+    SUMMARY,
+    NodeMonitorStatus,
+)
 from gslb.control.cluster.nodes.problems import (
     misread_nodes,
     node_differences,
     old_geo_database,
 )
 from gslb.control.plans.component import Plans
+from gslb.model.passwords import Users
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -44,7 +58,10 @@ class NodeMonitor(Component):
         host: HostMonitor,
         members: Members,
         watchers: Members,
+        users: Callable[[], Mapping[str, Users]] = dict,
     ) -> None:
+        """`users` returns those of the node's password files, by path."""
+        self._users = users
         self._context = context
         self._plans = plans
         self._host = host
@@ -55,11 +72,14 @@ class NodeMonitor(Component):
         self._config: Config | None = None  # the source of the fingerprints
         self._fingerprints: dict[str, str] = {}
         self._summary: dict[str, str] = {}
+        self._password_inputs: object = None  # the source of `_password_files`
+        self._password_files: dict[str, str] = {}
         self.differences: list[Difference] = []
 
     async def run(self) -> None:
         while True:
             await self._summarize()
+            await self._summarize_passwords()
             self.compare(time.monotonic())
             await asyncio.sleep(COMPARE_S)
 
@@ -80,16 +100,32 @@ class NodeMonitor(Component):
         if keys := self._plans.deploy_keys:
             self._summary["deploy_keys"] = Credential("keys", " ".join(sorted(keys))).fingerprint
 
+    async def _summarize_passwords(self) -> None:
+        files = self._users()
+        keys = self._plans.config.secrets.cluster
+        directory = self._context.config_directory
+
+        def summarize() -> dict[str, str]:
+            return {
+                _name_of(path, directory): users_fingerprint(files[path], keys)
+                for path in sorted(files)[:PASSWORD_FILES_MAX]
+            }
+
+        if (files, keys) != self._password_inputs:
+            self._password_files = await asyncio.to_thread(summarize) if files else {}
+            self._password_inputs = files, keys
+
     def compare(self, now: float) -> None:
         """Compare the summaries of all nodes that haven't left."""
         known = self._members.known
         silent = {node for node, member in known.items() if not member.is_alive(now)}
         summaries = {
             node: comparable_entries(member.get(SUMMARY), self._plans.plan.regions)
+            | password_entries(member.get(PASSWORD_FILES))
             for node, member in known.items()
             if not member.has_left
         }
-        summaries[self._context.node] = self._summary
+        summaries[self._context.node] = self._summary | password_entries(self._password_files)
         self.differences = self._comparison.update(
             summaries, silent, self._plans.config.reload.canary, now
         )
@@ -100,7 +136,10 @@ class NodeMonitor(Component):
         While that of a new configuration is computed, there is none: other nodes would compare the
         old one.
         """
-        return {SUMMARY.name: self._summary} if self._config is self._plans.config else {}
+        if self._config is not self._plans.config:
+            return {}
+        files = {PASSWORD_FILES.name: self._password_files} if self._password_files else {}
+        return {SUMMARY.name: self._summary, **files}
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         yield from node_differences(self.differences)
@@ -117,6 +156,12 @@ class NodeMonitor(Component):
             *(problem.text for problem in self._host.shortages),
         )
         return NodeMonitorStatus([text[:TEXT_MAX] for text in texts])
+
+
+def _name_of(path: str, directory: Path) -> str:
+    """Return the name of a file on all hosts, whose configuration directories may differ."""
+    name = path.removeprefix(f"{directory.absolute()}/")
+    return one_line(name)[-NAME_MAX:]
 
 
 def _database_version(database: GeoFile[Any] | None) -> str:

@@ -1,4 +1,4 @@
-"""Compares what must be equal on all nodes: configuration, keys, GeoIP data and version.
+"""Compares what must be equal on all nodes: configuration, keys, password files, GeoIP data and version.
 
 Each node reports a summary of itself. A node that differs from the majority is named. Without a
 majority, none is, because nothing shows which one is wrong. Nodes differ for a while during the
@@ -16,9 +16,11 @@ NAMED_MAX = 5  # groups of nodes that a text names
 # The time between the upgrades of two nodes, or until half of the nodes have the new version.
 UPGRADE_S = 3600.0
 UPDATE_S = 86_400.0  # hosts fetch new GeoIP data once a day
+PASSWORDS_S = 180.0  # the time in which a changed password file reaches all hosts
 CANARIES = 2  # the time in which a pipeline reloads the next host
 _PLAIN = {"version", "geo", "asn"}  # these values aren't fingerprints, so they can be shown
 _CLUSTER_KEY = "cluster_key"
+_PASSWORDS = "password file "  # begins the entry for such a file, and its name follows
 # By entry of the summary: its name in a message.
 KINDS = {
     "configuration": "gslb.yaml",
@@ -36,6 +38,7 @@ KINDS = {
 # The majority may be the nodes that a change hasn't reached yet, so no remedy says to follow it.
 _DEFAULT_REMEDY = "give all nodes the intended one, and reload them"
 _INSTALL = "run `gslb hosts install` in the current folder, or give all nodes the intended {}"
+_PASSWORDS_REMEDY = "a removed user may still log in; " + _INSTALL.format("file")
 _REMEDIES = {
     **dict.fromkeys(
         ("cluster_key", "old_cluster_keys", "deploy_keys", "update_keys"),
@@ -75,6 +78,11 @@ def comparable_entries(summary: Mapping[str, str], regions: Collection[str]) -> 
     }
 
 
+def password_entries(files: Mapping[str, str]) -> dict[str, str]:
+    """Return the entries for a node's password files. Only the nodes that use one compare it."""
+    return {_PASSWORDS + name: fingerprint for name, fingerprint in files.items()}
+
+
 class NodeComparison:
     """Tracks since when each node differs. `now` is on the monotonic clock."""
 
@@ -112,7 +120,8 @@ class NodeComparison:
                 differing = [""] if len(set(live_values.values())) > 1 else []
             for node in differing:
                 since[entry, node] = self._since.get((entry, node), now)
-            limit_s = allowed_s.get(entry, CANARIES * canary_s)
+            is_passwords = entry.startswith(_PASSWORDS)
+            limit_s = PASSWORDS_S if is_passwords else allowed_s.get(entry, CANARIES * canary_s)
             lasting = tuple(
                 sorted(node for node in differing if now - since[entry, node] >= limit_s)
             )
@@ -122,7 +131,7 @@ class NodeComparison:
                 headline = _describe_minority(entry, lasting, values, majority)
             else:
                 headline = _describe_split(entry, live_values)
-            remedy = _REMEDIES.get(entry, _DEFAULT_REMEDY)
+            remedy = _PASSWORDS_REMEDY if is_passwords else _REMEDIES.get(entry, _DEFAULT_REMEDY)
             differences.append(Difference(entry, lasting if has_majority else (), headline, remedy))
         self._since = since
         return differences
@@ -148,12 +157,12 @@ def _comparison_group(entry: str, summary: Mapping[str, str]) -> str:
     """
     if entry in _PLAIN or entry == _CLUSTER_KEY:
         return ""
-    is_configuration = entry not in KINDS or entry in {"configuration", "regions"}
+    is_configuration = entry.startswith("region ") or entry in {"configuration", "regions"}
     return f"{summary.get(_CLUSTER_KEY)} {summary.get('version') if is_configuration else ''}"
 
 
 def _title(entry: str) -> str:
-    return KINDS.get(entry, f"file of {entry}")
+    return entry if entry.startswith(_PASSWORDS) else KINDS.get(entry, f"file of {entry}")
 
 
 def _describe_minority(

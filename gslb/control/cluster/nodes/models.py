@@ -12,6 +12,7 @@ from gslb.model.keys import doc
 from gslb.runtime.old_worker_table import OldWorker
 
 SUMMARY_ENTRIES_MAX = 80  # more than config/compile/fingerprints.py makes
+PASSWORD_FILES_MAX = 2000
 
 SummaryValue = Annotated[
     str, StringConstraints(strict=True, max_length=64, pattern=r"^[A-Za-z0-9.+_-]+$")
@@ -21,6 +22,15 @@ SummaryValue = Annotated[
 SUMMARY: ReportField[Mapping[str, str]] = declare_field(
     "summary",
     Annotated[Mapping[Name, SummaryValue], Entries(SUMMARY_ENTRIES_MAX)],
+    default={},
+    from_any_region=True,
+    is_urgent=False,
+)
+
+# The fingerprint of each password file that a region node uses, by its name in the configuration.
+PASSWORD_FILES: ReportField[Mapping[str, str]] = declare_field(
+    "password_files",
+    Annotated[Mapping[Name, SummaryValue], Entries(PASSWORD_FILES_MAX)],
     default={},
     from_any_region=True,
     is_urgent=False,

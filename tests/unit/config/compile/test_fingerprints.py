@@ -3,9 +3,10 @@
 import pytest
 
 from gslb import __version__
-from gslb.config.compile.fingerprints import fingerprints
+from gslb.config.compile.fingerprints import fingerprints, users_fingerprint
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.load import load
+from gslb.model.passwords import Users
 from tests.support.clusters.sandbox import Sandbox
 from tests.support.config.config_files import CLUSTER, FILES, WEST, loaded, write
 
@@ -124,3 +125,12 @@ def test_fingerprints_change_only_with_the_version(tmp_path):
     }
     current = fingerprints(loaded(tmp_path), edge=True)
     assert current == released.get(__version__, current)
+
+
+def test_only_the_cluster_key_relates_a_fingerprint_to_passwords():
+    old, new = Users({b"ada": b"{SHA}old"}), Users({b"ada": b"{SHA}new"})
+    assert users_fingerprint(old, ["key"]) != users_fingerprint(new, ["key"])
+    assert users_fingerprint(old, ["key"]) != users_fingerprint(old, ["another key"])
+    assert (
+        users_fingerprint(old, []) == users_fingerprint(new, []) != users_fingerprint(Users(), [])
+    )

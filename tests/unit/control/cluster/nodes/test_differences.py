@@ -6,7 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.control.cluster.nodes.differences import UPGRADE_S, NodeComparison, comparable_entries
+from gslb.control.cluster.nodes.differences import (
+    UPGRADE_S,
+    NodeComparison,
+    comparable_entries,
+    password_entries,
+)
 from gslb.control.cluster.nodes.models import SUMMARY, SUMMARY_ENTRIES_MAX
 
 NODES = [f"eu{number}" for number in range(1, 7)]
@@ -119,3 +124,15 @@ def test_malformed_node_summary_is_sanitized_and_blames_no_other_node(said, host
 def test_a_summary_is_bounded():
     summary = {f"region {number}": "a" for number in range(SUMMARY_ENTRIES_MAX + 1)}
     assert len(SUMMARY.parse(summary)) == SUMMARY_ENTRIES_MAX
+
+
+def test_password_files_may_differ_for_three_minutes_also_between_versions():
+    summaries = {
+        node: {"version": version, **password_entries({"htpasswd": value})}
+        for node, version, value in (("a", "1", "new"), ("b", "1", "new"), ("c", "2", "old"))
+    }
+    comparison = NodeComparison()
+    assert not comparison.update(summaries, (), 0, 0.0)
+    assert not comparison.update(summaries, (), 0, 179.0)
+    [difference] = comparison.update(summaries, (), 0, 180.0)
+    assert difference.headline.startswith("The password file htpasswd of c differs")
