@@ -821,10 +821,10 @@ class Rollout(Component):
         )
 
     def waiting_for(self) -> str | None:
-        """Keep a load balancer from sending clients to a new node that is about to catch up."""
+        """Keep a load balancer from sending clients to a node that is about to catch up."""
         expects_bundle = self.is_starting or self.plans.revisions.is_outdated
         is_late = time.monotonic() - self._started_at > CATCH_UP_MAX_S
-        if self._is_joining and expects_bundle and not is_late:
+        if self.start_wait.is_waiting or (self._is_joining and expects_bundle and not is_late):
             return "the cluster's current configuration"
         return None
 

@@ -67,13 +67,14 @@ class StartWaitControl(Component):
         self._is_cold_start = False
 
     @property
-    def _is_waiting(self) -> bool:
+    def is_waiting(self) -> bool:
+        """Whether requests wait."""
         return self._is_in_doubt and self.status is not None
 
     @property
     def check_interval_s(self) -> float:
         """The pause between the steps of the rollout. A catch-up takes several in a row."""
-        return HURRY_INTERVAL_S if self._is_waiting else CHECK_INTERVAL_S
+        return HURRY_INTERVAL_S if self.is_waiting else CHECK_INTERVAL_S
 
     async def run(self) -> None:
         while self._is_in_doubt:
@@ -123,9 +124,6 @@ class StartWaitControl(Component):
         if not self.knows_newest():
             return "it hasn't yet learnt from the other nodes which version is the newest"
         return None
-
-    def waiting_for(self) -> str | None:
-        return "the cluster's current configuration" if self._is_waiting else None
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self._is_in_doubt and self.status is None and (doubt := self._doubt()):

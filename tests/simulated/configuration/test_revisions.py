@@ -6,6 +6,7 @@ import pytest
 
 from gslb.admin.operators import fingerprint
 from gslb.config.files.deploy_keys import PUBLIC_FILE
+from gslb.control.rollout.start_wait import WAIT_MAX_S
 from gslb.errors import ConfigError, NodeError
 from tests.simulation.bundles import (
     OTHER_KEY,
@@ -199,7 +200,7 @@ def test_a_node_does_not_fall_back_to_a_bundle_of_a_revoked_deploy_key(new_clust
     (cluster.nodes["edge-1"].config_directory / PUBLIC_FILE).write_text(OTHER_KEY.public_text)
     cluster.start()
     cluster.wait(1)
-    assert cluster.get("dublin").status == 200
+    assert cluster.get("dublin", timeout_s=WAIT_MAX_S).status == 200  # it hears no edge
     with pytest.raises(ConfigError, match=r"cookie\.key"):
         cluster.raise_crashes()
     cluster.kill("edge-1")

@@ -89,11 +89,13 @@ def test_a_new_region_node_is_unready_and_refuses_tokens_until_it_has_caught_up(
     cluster = with_ada(new_cluster)
     start(cluster)
     version = revoke_ada(cluster)
-    lose_state(cluster, "dublin-a")
-    cluster.wait(3)
-    assert status_for_ada("dublin-a") == 503
-    cluster.until(lambda: not waiting_for(cluster, "dublin-a"), 15)
-    assert versions(cluster) == {version}
+    with cluster.partition("dublin-a", STORE):
+        lose_state(cluster, "dublin-a")
+        cluster.wait(3)
+        assert status_for_ada("dublin-a") == 503
+        assert waiting_for(cluster, "dublin-a").count("the cluster's current configuration") == 1
+    cluster.until(lambda: versions(cluster) == {version}, 15)
+    cluster.until(lambda: not waiting_for(cluster, "dublin-a"), 5)
 
 
 def test_an_edge_that_cannot_verify_the_newest_bundle_refuses_tokens(new_cluster):
