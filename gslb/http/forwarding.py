@@ -16,6 +16,17 @@ from gslb.http.request import host_name
 from gslb.http.request_head import CHUNKED, HOP_BY_HOP, HOST, NO_SPECIALS, RequestHead, Specials
 from gslb.http.response_head import ResponseHead, bad_response
 
+# These describe the client's request in a subrequest of single sign-on. Their values are its method,
+# scheme, host and target, and twice its client.
+SUBREQUEST_FIELDS = (
+    "X-Forwarded-Method",
+    "X-Forwarded-Proto",
+    "X-Forwarded-Host",
+    "X-Forwarded-Uri",
+    "X-Forwarded-For",
+    "X-Real-IP",
+)
+
 _is_address = re.compile(rb"[0-9A-Fa-f.:]{2,45}").fullmatch
 _is_request_id = re.compile(rb"[\x21-\x7e]{1,128}").fullmatch
 _FORWARDING_FIELDS = frozenset(

@@ -124,12 +124,14 @@ class ForwardAuth:
         path: The subrequest's target.
         headers: The fields of a 2xx response that are copied to the request.
         sign_in: Where a 401 sends a page's GET, or "" to pass the 401 on.
+        allow_anonymous: Whether the pool is meant to admit requests without a login.
     """
 
     pool: str
     path: str
     headers: tuple[str, ...] = ()
     sign_in: str = ""
+    allow_anonymous: bool = False
 
 
 Auth = BasicAuth | ForwardAuth

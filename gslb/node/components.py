@@ -77,6 +77,7 @@ from gslb.control.rollout.geo_updates import GeoUpdates
 from gslb.control.rollout.host_files import HostFiles
 from gslb.control.rollout.reload_api import ReloadApi
 from gslb.control.rollout.server_precheck import ServerPreCheck
+from gslb.control.rollout.sign_on_check import SignOnMonitor
 from gslb.control.rollout.start_wait import StartWaitControl
 from gslb.control.state_files import StateFiles
 from gslb.control.status.api import TOTALS, AdminView
@@ -305,7 +306,8 @@ class Components:
                 ),
                 PrefixTables(self.plans, self._publisher, self._context.cache),
             ]
-        return [self._discovery, self._registry, self._scaler, ServerHostNames()]
+        sign_on = SignOnMonitor(self._precheck.sign_on)
+        return [self._discovery, self._registry, self._scaler, ServerHostNames(), sign_on]
 
     def _build_node_monitors(self) -> None:
         """Build the components that watch this node's processes and host, and the prober."""

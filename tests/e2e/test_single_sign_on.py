@@ -123,6 +123,16 @@ def test_a_visitor_logs_in_and_stays_logged_in(small, tmp_path):
         assert responses[-1].getheader("Cache-Control") == "private, max-age=60"
         assert "refresh_token" in provider.grants
 
+        assert "admits everybody" not in small.gslb("status").stdout
+        forward = "services/www.example.com/http/auth/forward"
+        for wrong in ({"path": "/oauth2/sign_in"}, {"pool": "web"}):
+            small.file("gslb.yaml").set("services", parse(SERVICE)["services"])
+            small.file("gslb.yaml").update(forward, **wrong)
+            refused = small.gslb("reload", "--node", f"http://127.0.0.1:{small.ports['9471']}")
+            assert (
+                "--accept sign-on-open/eu-west/www.example.com" in refused.stdout + refused.stderr
+            )
+
         sign_on["eu-west"].kill()
         sign_on["eu-west"].wait()
         assert browser.get("/").text == f"us-east {EMAIL} /"

@@ -474,6 +474,9 @@ class RulesSection(Section):
         AlertRule(for_s=30.0),
         "a password file has a bad line; a page if it can't be read, or has no good line",
     )
+    sign_on_open: AlertRule = _row(
+        AlertRule(), "the sign-on service of `auth.forward` admits a request without a login"
+    )
     capacity_short: CapacityRule = _row(
         CapacityRule(for_s=15.0),
         "too little capacity is left: of a region's servers or targets, or of all regions together. The last two page",

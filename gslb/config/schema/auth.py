@@ -75,9 +75,15 @@ class ForwardAuthSection(Section):
         None,
         description="where a 401 sends the GET of a page, with the original URL in the parameter `rd`",
     )
+    allow_anonymous: bool = Field(
+        False,
+        description="the pool is meant to admit requests without a login, so gslb doesn't check that it refuses one",
+    )
 
     def rule(self) -> ForwardAuth:
-        return ForwardAuth(self.pool, self.path, self.headers, self.sign_in or "")
+        return ForwardAuth(
+            self.pool, self.path, self.headers, self.sign_in or "", self.allow_anonymous
+        )
 
 
 class AuthSection(Section):

@@ -28,6 +28,7 @@ from gslb.control.health.region_monitor import region_target
 from gslb.control.health.servers.targets import server_targets
 from gslb.control.plans.component import Plans
 from gslb.control.rollout.empty_pools import lost_pools
+from gslb.control.rollout.sign_on_check import SignOnCheck
 from gslb.errors import KubernetesError, TlsError
 from gslb.health.check import CHECKS, ProbeResult
 from gslb.health.probing.prober import Prober
@@ -69,12 +70,14 @@ class ServerPreCheck:
         self._context = context
         self._plans = plans
         self._publisher = publisher
+        self.sign_on = SignOnCheck(self.probe, lambda: publisher.status)
         # The dead pools that were already compared with the previous configuration.
         self._compared_dead_pools: Collection[str] = ()
 
     async def findings(self, config: Config) -> list[ConfigFinding]:
         """Find out whether clients would lose this node, or their last server, with `config`.
 
+        A region node also checks that a new `auth.forward` refuses a request without a login.
         At an edge, it checks that no region that is up would go down. Only what changes is probed,
         so most reloads wait for nothing.
         """
@@ -138,9 +141,12 @@ class ServerPreCheck:
         self._plans.set_initial_servers(initial_servers)
 
         failing = dict.fromkeys(dead - {pool.name for pool in changed}, "its servers are down")
-        return await self._find_lost_pools(
-            old, dead, new, failing | await self._probe_pools(changed)
-        )
+        failing |= await self._probe_pools(changed)
+        pools = {pool.name: pool for pool in (*_pools(new), *changed)}
+        return [
+            *await self._find_lost_pools(old, dead, new, failing),
+            *await self.sign_on.findings(old, new, pools),
+        ]
 
     async def _check_regions(self, config: Config) -> list[ConfigFinding]:
         """Find regions that are up, but fail with the probes of `config`, as after a typo."""

@@ -21,7 +21,8 @@ from tests.simulation.http_clients import serving_region
 from tests.simulation.trace import NEAREST
 
 REGIONS = "dublin", "virginia"
-SIGN_ON = {"forward": {"pool": "sso", "path": "/oauth2/auth", "sign_in": "/oauth2/start"}}
+FORWARD = {"pool": "sso", "path": "/oauth2/auth", "sign_in": "/oauth2/start"}
+SIGN_ON = {"forward": FORWARD | {"allow_anonymous": True}}
 ROUTES = [
     {"match": {"path": "/oauth2/*"}, "pool": "sso", "auth": "none"},
     {"match": {"path": "/health"}, "pool": "web", "auth": "none"},

@@ -10,7 +10,7 @@ from gslb.balancer.proxy.exchange import Challenge, HttpExchange, LoginAdmission
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.http.client_address import address_text
-from gslb.http.forwarding import response_head, split_message
+from gslb.http.forwarding import SUBREQUEST_FIELDS, response_head, split_message
 from gslb.http.request_head import HOP_BY_HOP, TARGET_BYTES_MAX
 from gslb.http.response_head import ResponseHead
 from gslb.model import ForwardAuth
@@ -22,6 +22,8 @@ _OF_PROXY = "forwarded", "x-real-ip", "x-original-method", "x-original-uri", "x-
 _CREDENTIALS = "authorization", "cookie"
 _NOT_ASKED_WITH = *_OF_BODY, *_OF_PROXY, *map(bytes.decode, HOP_BY_HOP)
 _remove_forwarded = re.compile(rb"\n(?i:x-forwarded-)[^\n]*+").sub
+_DESCRIPTION = "".join(f"{name}: %b\r\n" for name in SUBREQUEST_FIELDS).encode()
+_QUESTION = b"GET %b HTTP/1.1\r%b" + _DESCRIPTION + b"\r\n"
 _WITHOUT_BODY = HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED
 
 
@@ -33,10 +35,7 @@ def question(auth: ForwardAuth, exchange: HttpExchange, reserved: tuple[str, ...
     removed = *_NOT_ASKED_WITH, *(name for name in reserved if name.lower() not in _CREDENTIALS)
     head = removal_of(removed).apply(split_message(exchange.as_received)[0])
     client = address_text(exchange.client)
-    return (
-        b"GET %b HTTP/1.1\r%bX-Forwarded-Method: %b\r\nX-Forwarded-Proto: %b\r\n"
-        b"X-Forwarded-Host: %b\r\nX-Forwarded-Uri: %b\r\nX-Forwarded-For: %b\r\nX-Real-IP: %b\r\n\r\n"
-    ) % (
+    return _QUESTION % (
         auth.path.encode(),
         _remove_forwarded(b"", head[head.index(b"\n") : -2]),
         exchange.method,

@@ -45,7 +45,7 @@ BY_NO_CLIENT = {
     "store_unreachable", "store_distant", "invalid_signature", "clock_skew", "watcher_down",
     "claims_unready", "claims_invalid", "delegation", "dnssec_ds", "certificate_renewal",
     "capacity_short", "flapping", "config_refused", "geo_database_old", "scaling_suspended",
-    "receiver_failing", "process_failed", "discovery_rotating", "password_file",
+    "receiver_failing", "process_failed", "discovery_rotating", "password_file", "sign_on_open",
 }  # fmt: skip
 
 

@@ -1,0 +1,90 @@
+"""An `auth.forward` that admits a request without a login stops an apply, and is reported."""
+
+import re
+
+import pytest
+
+from gslb.control.rollout.sign_on_check import RETRY_S
+from gslb.health.anonymous_request import CLIENT
+from tests.simulation.bundles import apply, apply_command, with_bundles
+from tests.simulation.helpers import start
+from tests.simulation.trace import NEAREST
+
+FINDING = f"sign-on-open/dublin/{NEAREST}"
+
+
+def guard(cluster, paths=("/admin", "/admin/public/*", "/admin/*"), **forward):
+    """The application's server also plays the sign-on service, which refuses only at /auth."""
+    auth = {"forward": {"pool": "web", "path": "/auth"} | forward}
+    routes = [{"match": {"path": path}, "pool": "web", "auth": auth} for path in paths]
+    http = {"routes": [*routes, {"match": {}, "pool": "web"}]}
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", http=http)
+    cluster.file("dublin.yaml").update("balancer", routes=[])
+    cluster.servers["dublin-web-1"].statuses["/auth"] = 401
+
+
+def subrequests(cluster):
+    return [one for one in cluster.servers["dublin-web-1"].requests if "X-Forwarded-Uri" in one]
+
+
+def is_reported(cluster):
+    return any(rule == "sign_on_open" for rule, _ in cluster.problems())
+
+
+def test_a_wrong_path_stops_an_apply_unless_the_file_allows_it(new_cluster):
+    cluster = with_bundles(new_cluster)
+    start(cluster)
+    guard(cluster)
+    apply(cluster)
+
+    guard(cluster, path="/sign_in")
+    output = " ".join(cluster.output(*apply_command(cluster), exit_code=1).split())
+    assert f"--accept {FINDING}" in output
+    assert "allow_anonymous: true" in output
+    assert cluster.get("dublin", "/admin/x").status == 401
+
+    apply(cluster, "--accept", FINDING)
+    cluster.until(lambda: is_reported(cluster), within_s=5)
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", ttl="25s")
+    apply(cluster)  # what hasn't changed blocks nothing
+
+    guard(cluster, path="/other", allow_anonymous=True)
+    apply(cluster)
+    cluster.until(lambda: not is_reported(cluster), within_s=5)
+    assert cluster.get("dublin", "/admin/x").status == 200
+
+
+def test_a_node_asks_once_with_the_subrequest_of_its_workers(new_cluster):
+    cluster = with_bundles(new_cluster)
+    guard(cluster)
+    start(cluster)
+    cluster.wait(RETRY_S + 5)
+    [asked] = subrequests(cluster)
+    [path] = re.findall(r"X-Forwarded-Uri: (/admin/[0-9a-f]{16})\r", asked)
+    assert not is_reported(cluster)
+
+    cluster.get("dublin", path)
+    real = subrequests(cluster)[-1]
+    real = real.replace(re.search(r"X-Real-IP: (\S+)", real)[1], CLIENT)
+    of_client = "User-Agent", "Accept", "Connection", "X-Request-Id"
+    lines = [
+        {one for one in head.split("\r\n") if not one.startswith(of_client)}
+        for head in (asked, real)
+    ]
+    assert lines[0] == lines[1]
+
+
+@pytest.mark.parametrize("path", ["/admin", "/*/edit", {"regex": "/a[0-9]+"}])
+def test_a_node_asks_until_the_service_has_refused(new_cluster, path):
+    cluster = with_bundles(new_cluster)
+    guard(cluster, [path])
+    statuses = cluster.servers["dublin-web-1"].statuses
+    statuses["/auth"] = 502
+    start(cluster)
+    cluster.wait(5)
+    assert subrequests(cluster)
+    assert not is_reported(cluster)
+    statuses["/auth"] = 204
+    cluster.until(lambda: is_reported(cluster), within_s=RETRY_S + 5, poll_s=5)
+    statuses["/auth"] = 302
+    cluster.until(lambda: not is_reported(cluster), within_s=RETRY_S + 5, poll_s=5)
