@@ -686,7 +686,7 @@ class HeldConnection(Connection):
     def _accept(self, data: bytes, head: RequestHead) -> None:
         runtime = self.runtime
         if not runtime.start_hold.is_active:
-            self.__class__ = self.ordinary  # type: ignore[assignment]
+            self.__class__ = self.ordinary  # type: ignore[assignment]  # it has the same slots
             self._accept(data, head)
         elif head.target in REGION_PATHS or has_token(
             data[: head.end], runtime.clients.probe_tokens

@@ -55,7 +55,11 @@ def guards_of(plan: Plan) -> dict[Guard, Route]:
     region = plan.balancer.region
     routes = plan.balancer.routes
     with_routes = {host for route in routes for host in route.hosts}
-    names = (name for name, service in plan.services.items() if region in service.regions)
+    names = (
+        name
+        for name, service in plan.services.items()
+        if any(one.name == region for one in service.regions)
+    )
     any_host = min(set(names) - with_routes, default=plan.regions[region].authority)
 
     guards: dict[Guard, Route] = {}

@@ -88,3 +88,11 @@ def test_a_node_asks_until_the_service_has_refused(new_cluster, path):
     cluster.until(lambda: is_reported(cluster), within_s=RETRY_S + 5, poll_s=5)
     statuses["/auth"] = 302
     cluster.until(lambda: not is_reported(cluster), within_s=RETRY_S + 5, poll_s=5)
+
+
+def test_the_route_of_a_region_is_checked_with_the_name_of_a_service(new_cluster):
+    cluster = with_bundles(new_cluster)
+    start(cluster)
+    route = {"match": {}, "pool": "web", "auth": {"forward": {"pool": "web", "path": "/auth"}}}
+    cluster.file("dublin.yaml").update("balancer", routes=[route])
+    assert f"--accept {FINDING}" in cluster.output(*apply_command(cluster), exit_code=1)
