@@ -314,6 +314,19 @@ class Route:
         return not self.access.is_open or self.refuses_all
 
     @property
+    def guards_below(self) -> bool:
+        """Whether it is the guard of a literal path, and so also of the paths below that.
+
+        A fixed response is usually meant for its own path: a 404 for /favicon.ico, or a 403 for
+        /files/ that hides a listing.
+        """
+        if self.path in ("", "/") or "*" in self.path:
+            return False
+        if isinstance(self.action, Respond):
+            return self.action.status in (401, 403) and not self.path.endswith("/")
+        return not self.access.is_open
+
+    @property
     def path_label(self) -> str:
         """Its path or regular expression; `/*` if it matches any path."""
         return self.pattern or ("/*" if self.path in ("", "*") else self.path)
@@ -334,6 +347,11 @@ class Route:
         if isinstance(self.action, Split):
             return tuple(name for name, _ in self.action.weights)
         return (self.pool,) if self.action is None else ()
+
+    @property
+    def destinations(self) -> tuple[str, ...]:
+        """Its `pools`, and that of its mirror, whose servers carry out the requests, too."""
+        return (*self.pools, self.mirror.pool) if self.mirror else self.pools
 
     @property
     def used_pools(self) -> tuple[str, ...]:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
+from gslb.balancer.routing.paths_below import implicit_guards
 from gslb.balancer.routing.possible_routes import PossibleRoutes
 from gslb.balancer.routing.router import Router
 from gslb.http.probe_token import is_signed_check
@@ -21,6 +22,14 @@ class AccessDenial(NamedTuple):
 
     reason: str
     route: Route | None
+
+
+def trusts_listener(route: Route, request: Request) -> bool:
+    """Return whether a route accepts the certificates that a request's listener has verified.
+
+    Another listener than that of the route may trust other authorities.
+    """
+    return not route.conditions or route.listener in ("", request.listener)
 
 
 class _ClosedPaths:
@@ -71,9 +80,11 @@ class AccessControl:
 
     def __init__(self, balancer: Balancer, secrets: Sequence[bytes]) -> None:
         routes = balancer.routes
+        implicit = implicit_guards(routes)
 
         def possible(is_guarded: Callable[[Route], bool]) -> PossibleRoutes | None:
-            return PossibleRoutes(routes, is_guarded) if any(map(is_guarded, routes)) else None
+            has_any = any(map(is_guarded, routes))
+            return PossibleRoutes(routes, is_guarded, implicit) if has_any else None
 
         self._for_all = balancer.access
         self._secrets = secrets
@@ -87,14 +98,37 @@ class AccessControl:
 
         No signature replaces a login, not even that of a health check.
         """
-        logins = [] if route.access.auth is None else [route.access.auth]
-        # Only a server can misread a path.
-        if self._with_logins is not None and route.pools:
-            for other in self._with_logins.beside(route, request):
-                auth = other.access.auth
-                if auth is not None and auth not in logins:
-                    logins.append(auth)
+        logins = []
+        for one in self.login_routes(route, request):
+            auth = one.access.auth
+            if auth is not None and auth not in logins:
+                logins.append(auth)
         return logins
+
+    def login_routes(self, route: Route, request: Request) -> list[Route]:
+        """Return the routes whose `auth` a request must pass: its own, and perhaps duplicates."""
+        # Only a server can misread a path.
+        if self._with_logins is None or not route.pools:
+            return [route]
+        return [route, *self._with_logins.beside(route, request)]
+
+    def rules(self, route: Route | None, request: Request) -> tuple[list[Route], Route | None]:
+        """Return what refuses clients before any login.
+
+        Returns:
+            The routes whose lists and demand for a certificate apply, beginning with the request's
+            own. And another route whose client error closes the path for everybody, if any.
+        """
+        routes = self._possible.beside(route, request) if self._possible is not None else []
+        if route is None:
+            return routes, None
+        # Only a server can misread a path, so redirects and fixed responses stay as they are.
+        if routes and route.pools:
+            for one in routes:
+                if self._closed.closes(one, route, request):
+                    return [route], one
+        routes.insert(0, route)
+        return routes, None
 
     def refusal(
         self, route: Route | None, request: Request, client: Address, *, has_certificate: bool
@@ -107,14 +141,9 @@ class AccessControl:
             client: The verified address of the client, or NOBODY.
             has_certificate: Whether the request's listener has verified the client's certificate.
         """
-        routes = self._possible.beside(route, request) if self._possible is not None else []
-        if route is not None:
-            # Only a server can misread a path, so redirects and fixed responses stay as they are.
-            if routes and route.pools:
-                for one in routes:
-                    if self._closed.closes(one, route, request):
-                        return AccessDenial("forbidden", one)
-            routes.insert(0, route)
+        routes, closing = self.rules(route, request)
+        if closing is not None:
+            return AccessDenial("forbidden", closing)
 
         denial = None
         if self._for_all is not None and not self._for_all.permits(client):
@@ -122,10 +151,7 @@ class AccessControl:
         for one in routes:
             if not one.access.may_refuse:
                 continue
-            # Another listener may trust other authorities.
-            is_trusted = has_certificate and (
-                not one.conditions or one.listener in ("", request.listener)
-            )
+            is_trusted = has_certificate and trusts_listener(one, request)
             if reason := one.access.refusal(client, is_trusted):
                 # A health check is exempt only from the lists, because its signature can be replayed.
                 if reason != "forbidden":

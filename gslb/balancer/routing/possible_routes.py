@@ -7,6 +7,7 @@ Access rules and limits would be easy to evade if those of that route didn't app
   dot suffix. But a GET for `/login.css` is taken for what it seems to be.
 - Any other path also belongs to each route that could match something that begins with its plain
   prefix, and consists of its words.
+- A path also belongs to the guard of a literal path above it: see paths_below.py.
 
 Access rules err on the side of a route too many. Limits apply only the first rule, to the
 `common_readings` of a path, because counting other people's requests does more harm than missing a
@@ -30,6 +31,7 @@ from gslb.balancer.routing.path_readings import (
     without_suffixes,
     words,
 )
+from gslb.balancer.routing.paths_below import GuardsAbove
 from gslb.balancer.routing.router import Router
 from gslb.common.patterns import covering_globs
 from gslb.http.request import Request
@@ -80,12 +82,20 @@ class PossibleRoutes:
     Args:
         routes: All routes of the balancer, in order.
         is_guarded: Whether a route has rules of the kind that the caller applies.
+        implicit: The result of `implicit_guards`, if the caller applies access rules.
     """
 
-    __slots__ = ("_folded", "_is_guarded", "_outlines", "_positions")
+    __slots__ = ("_above", "_folded", "_is_guarded", "_outlines", "_positions")
 
-    def __init__(self, routes: Sequence[Route], is_guarded: Callable[[Route], bool]) -> None:
+    def __init__(
+        self,
+        routes: Sequence[Route],
+        is_guarded: Callable[[Route], bool],
+        implicit: Sequence[Route] = (),
+    ) -> None:
         self._is_guarded = is_guarded
+        guards = list(filter(is_guarded, implicit))
+        self._above = GuardsAbove(routes, guards) if guards else None
         self._positions = {id(route): position for position, route in enumerate(routes)}
 
         pairs = [(form, route) for route in routes for form in _forms(route, is_guarded(route))]
@@ -119,7 +129,10 @@ class PossibleRoutes:
         path = request.path.decode("ascii")
         prefix = plain_prefix(path)
         if prefix == path:
-            return self._of_plain(own, request, path)
+            routes = self._of_plain(own, request, path)
+            if self._above is not None:
+                routes += self._above.of(own, request, path, ("",))
+            return routes
         # The alternatives of regular expressions repeat few parts in many outlines.
         contains = cache(words(path).__contains__)
         if may_lose_prefix(path):
@@ -128,7 +141,8 @@ class PossibleRoutes:
             outlines = self._outlines.of_host(request.host)
             return [one.route for one in outlines if one.route.rewrite or one.fits("/", contains)]
         below = self._below(own, request, prefix, contains)
-        return [*self._of_plain(own, request, prefix), *below]
+        above = self._above.of(own, request, prefix, _ANYTHING) if self._above is not None else ()
+        return [*self._of_plain(own, request, prefix), *below, *above]
 
     def _of_plain(
         self,

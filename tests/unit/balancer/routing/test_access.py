@@ -117,7 +117,7 @@ def test_other_paths_stay_open(target):
     assert permits(target)
 
 
-@pytest.mark.parametrize("target", ["/Docs/x", "/list/x", "/metrics/x", "/users/a%2fb/profile"])
+@pytest.mark.parametrize("target", ["/Docs/x", "/list/x", "/metricsx", "/users/a%2fb/profile"])
 def test_the_neighbours_of_restricted_paths_stay_open(target):
     assert permits(target)
 
