@@ -28,7 +28,7 @@ DENIALS = frozenset({HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND})
 _NO_ROUTE = "X-Gslb-Error", "no_route"
 
 
-class Denial(NamedTuple):
+class NewDenial(NamedTuple):
     """The refusal of a request.
 
     Attributes:
@@ -56,7 +56,7 @@ class NewDenials:
         *,
         has_certificate: bool,
         is_challenge: bool = False,
-    ) -> Denial | None:
+    ) -> NewDenial | None:
         """Return the denial or challenge of a request, if the reference would have let it through."""
         reference = self._references.get(service)
         if reference is None or reference.denial(request, client, has_certificate):
@@ -74,20 +74,20 @@ class _Rules:
         self._router = Router(routes, routes)
         self._access = AccessControl(replace(balancer, routes=routes), ())
 
-    def denial(self, request: Request, client: Address, has_certificate: bool) -> Denial | None:
+    def denial(self, request: Request, client: Address, has_certificate: bool) -> NewDenial | None:
         route = self._router.choose(request)
         if route is None:
-            return Denial(None)
+            return NewDenial(None)
         if refusal := self._access.refusal(route, request, client, has_certificate=has_certificate):
-            return Denial(None if refusal.route is None else refusal.route.path_label)
+            return NewDenial(None if refusal.route is None else refusal.route.path_label)
         if route.refuses_all:
-            return Denial(route.path_label if _is_guard(route) else None)
+            return NewDenial(route.path_label if _is_guard(route) else None)
         return None
 
-    def challenge(self, request: Request) -> Denial | None:
+    def challenge(self, request: Request) -> NewDenial | None:
         route = self._router.choose(request)
         logins = [] if route is None else self._access.logins(route, request)
-        return Denial(self._paths.get(id(logins[0]))) if logins else None
+        return NewDenial(self._paths.get(id(logins[0]))) if logins else None
 
 
 def _with_own_login(route: Route) -> Route:

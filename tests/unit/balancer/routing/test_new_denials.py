@@ -4,7 +4,7 @@ from ipaddress import ip_address
 
 import pytest
 
-from gslb.balancer.routing.new_denials import Denial, NewDenials, may_deny_others, new_guards
+from gslb.balancer.routing.new_denials import NewDenial, NewDenials, may_deny_others, new_guards
 from gslb.config.compile.plan import compile_plan
 from gslb.http.request import Request
 from tests.support.config.config_files import changed, loaded
@@ -70,7 +70,7 @@ def test_a_challenge_is_new_if_the_request_was_served_without_a_login(tmp_path, 
     denial = NewDenials(after, {WWW: before}).find(
         WWW, request, ip_address("192.0.2.1"), has_certificate=False, is_challenge=True
     )
-    assert denial == (Denial("/*") if is_new else None)
+    assert denial == (NewDenial("/*") if is_new else None)
 
 
 GUARDS = (
@@ -96,7 +96,7 @@ def test_a_denial_names_the_path_of_its_guard(tmp_path, path, is_challenge, guar
     request = Request(b"GET", WWW, path, b"", b"192.0.2.1")
     assert denials.find(
         WWW, request, ip_address("192.0.2.1"), has_certificate=False, is_challenge=is_challenge
-    ) == Denial(guard)
+    ) == NewDenial(guard)
 
 
 def test_a_lost_route_is_no_guard(tmp_path):
