@@ -2,7 +2,7 @@
 
 import ipaddress
 from bisect import bisect_right
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from enum import Enum
 from typing import Literal
@@ -13,6 +13,12 @@ _IPV4_COUNT = 1 << 32
 def _position(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> int:
     """Number all addresses. Those of IPv4 are negative, so that `::/0` doesn't contain them."""
     return int(address) - _IPV4_COUNT if address.version == 4 else int(address)
+
+
+def _address(position: int) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+    if position < 0:
+        return ipaddress.IPv4Address(position + _IPV4_COUNT)
+    return ipaddress.IPv6Address(position)
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +72,14 @@ class NetworkSet:
     def __contains__(self, address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
         return bisect_right(self.bounds, _position(address)) % 2 == 1
 
+    def networks(self) -> Iterator[ipaddress.IPv4Network | ipaddress.IPv6Network]:
+        """Yield the fewest networks that have its addresses, in order."""
+        for start, end in self._ranges():
+            # The last IPv4 address and the first of IPv6 are neighbours.
+            for first, last in (start, min(end, 0) - 1), (max(start, 0), end - 1):
+                if first <= last:
+                    yield from ipaddress.summarize_address_range(_address(first), _address(last))
+
     def includes(self, other: NetworkSet) -> bool:
         """Return whether all addresses of `other` are in this set."""
         for start, end in other._ranges():
@@ -75,7 +89,12 @@ class NetworkSet:
         return True
 
 
-_EVERYONE = NetworkSet.of(("0.0.0.0/0", "::/0"))
+_IPV6_COUNT = 1 << 128
+# Documentation addresses (RFC 5737, RFC 3849), and the first address of each family that a client has
+_EXAMPLES = tuple(
+    _position(ipaddress.ip_address(text))
+    for text in ("192.0.2.7", "198.51.100.7", "203.0.113.7", "2001:db8::7", "0.0.0.1", "::1")
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,9 +110,18 @@ class AccessRule:
             return False
         return self.allow is None or client in self.allow
 
-    def admits_all_of(self, other: AccessRule) -> bool:
-        allows = (self.allow or _EVERYONE).includes(other.allow or _EVERYONE)
-        return allows and other.deny.includes(self.deny)
+    def client_beyond(
+        self, other: AccessRule
+    ) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+        """Return a client that passes this rule, but not the other one, if there is any."""
+        is_within = other.allow is None or other.allow == self.allow
+        if is_within and (not other.deny.bounds or other.deny == self.deny):
+            return None
+        # A rule treats all addresses alike from one of its bounds to the next.
+        sets = self.allow, self.deny, other.allow, other.deny
+        bounds = (bound for one in sets if one for bound in one.bounds if bound < _IPV6_COUNT)
+        clients = map(_address, (*_EXAMPLES, *bounds))
+        return next((one for one in clients if self.permits(one) and not other.permits(one)), None)
 
     def __and__(self, other: AccessRule | None) -> AccessRule:
         """Return the rule for the clients that pass both. None is no rule."""
@@ -148,9 +176,6 @@ class AccessChange(Enum):
 class AccessPolicy:
     """All that a route demands of a client.
 
-    The notes of `gslb check`, the preview, drills and the canary know restrictions only through
-    these methods.
-
     Attributes:
         networks: Where the client must be, or None for anywhere.
         requires_certificate: Whether it must have presented a certificate to this node.
@@ -164,18 +189,6 @@ class AccessPolicy:
     @property
     def is_open(self) -> bool:
         return self == OPEN
-
-    @property
-    def restrictions(self) -> dict[str, object]:
-        """Its restrictions, by their keys in YAML."""
-        networks = self.networks or AccessRule()
-        values = {
-            "allow": networks.allow,
-            "deny": networks.deny.bounds,
-            "client_certificate": self.requires_certificate,
-            "auth": self.auth,
-        }
-        return {key: value for key, value in values.items() if value}
 
     @property
     def pool(self) -> str:
@@ -197,21 +210,6 @@ class AccessPolicy:
             return None
         return "forbidden"
 
-    def may_replace(self, other: AccessPolicy) -> bool:
-        """Return whether it may be meant to protect something in place of `other`.
-
-        The office's network may replace a password, for example. A list of abusers replaces only
-        another such list, because it lets everyone else in. And a restriction that both have, such
-        as that of their service, doesn't replace a further one.
-        """
-        own, theirs = self.restrictions, other.restrictions
-        if theirs.keys() == {"deny"}:
-            return bool(own)
-        own.pop("deny", None)
-        theirs.pop("deny", None)
-        is_part = all(theirs.get(key) == value for key, value in own.items())
-        return bool(own) and (own == theirs or not is_part)
-
     def change_to(self, other: AccessPolicy) -> AccessChange | None:
         """Compare it with the policy of another region.
 
@@ -224,8 +222,8 @@ class AccessPolicy:
             return AccessChange.STRICTER if other.auth else AccessChange.WEAKER
         own = self.networks or AccessRule()
         if other.networks is None:
-            return None if own.admits_all_of(AccessRule()) else AccessChange.WEAKER
-        return None if other.networks.admits_all_of(own) else AccessChange.STRICTER
+            return AccessChange.WEAKER if AccessRule().client_beyond(own) else None
+        return AccessChange.STRICTER if own.client_beyond(other.networks) else None
 
     def within(self, outer: AccessPolicy) -> AccessPolicy:
         """Add the networks and the certificate that `outer` demands. The login stays this one's."""

@@ -54,7 +54,7 @@ def compile_balancer(
         region_ca: The CA file for verifying other regions, or "" for the system's CAs.
         untrusting: The regions that can't verify the signed address of a client.
     """
-    routes = compile_routes(balancer.routes, region, services) or _default_routes(balancer)
+    routes = compile_routes(balancer.routes, region, services) or default_routes(balancer)
     schemes = _client_schemes(balancer, region, routes)
     pools = {
         name: replace(_compile_pool(name, pool), client_scheme=schemes.get(name))
@@ -107,7 +107,7 @@ def _client_schemes(
     return schemes
 
 
-def _default_routes(balancer: BalancerSection) -> tuple[Route, ...]:
+def default_routes(balancer: BalancerSection) -> tuple[Route, ...]:
     """Return the routes of a balancer that has none written: one, if it has a pool for HTTP."""
     return tuple(Route(pool) for pool in balancer.pools if pool not in balancer.tcp_pools)
 
@@ -249,7 +249,9 @@ def _compile_pool(name: str, pool: PoolSection) -> Pool:
         converted |= {"panic": "fail", "close_on_down": True}
     if pool.single_active:
         converted |= {"close_on_down": True}
-    return Pool(name=name, **(dict(pool) | converted))
+    fields = dict(pool) | converted
+    del fields["virtual_hosts"]  # only `gslb check` and the previews need it
+    return Pool(name=name, **fields)
 
 
 def _compile_sticky(name: str, pool: PoolSection) -> Sticky | None:

@@ -144,14 +144,7 @@ def compile_plan(
     }
     services |= region_names(regions.values(), services, config.zone_images)
 
-    # Regions reach each other at their own addresses, even if a service has others.
-    shared = services | {
-        name: compile_service(
-            name, section.model_copy(update={"addresses": {}}), regions, config.regions
-        )
-        for name, section in config.services.items()
-        if section.addresses
-    }
+    shared = balancer_services(config, regions, services)
 
     steered = by_zone(services, config.zones)
     zones = {
@@ -328,6 +321,22 @@ def _compile_region(region: RegionFile) -> Region:
         alias=region.named_targets[0] if region.answer == "cname" else "",
         keeps_scheme=region.keep_scheme,
     )
+
+
+def balancer_services(
+    config: Config, regions: Mapping[str, Region], services: Mapping[str, Service]
+) -> dict[str, Service]:
+    """Return the services from which balancers and their routes are compiled.
+
+    Regions reach each other at their own addresses, even if a service has others.
+    """
+    return dict(services) | {
+        name: compile_service(
+            name, section.model_copy(update={"addresses": {}}), regions, config.regions
+        )
+        for name, section in config.services.items()
+        if section.addresses
+    }
 
 
 def compile_service(

@@ -335,6 +335,13 @@ class PoolSection(Section):
             "route's: see docs/howto/servers.md"
         ),
     )
+    virtual_hosts: bool = Field(
+        False,
+        description=(
+            "whether its servers tell hosts apart, as an ingress does, so that one host is no way "
+            "around the guards of another: see docs/reference/guards.md"
+        ),
+    )
     http2: bool = Field(
         False,
         description=(

@@ -6,13 +6,14 @@ from typing import Annotated, Any, Literal
 from urllib.parse import urlsplit
 
 from annotated_types import Ge, Le, MaxLen, MinLen
-from pydantic import AfterValidator, Field, PlainValidator, ValidationInfo, model_validator
+from pydantic import AfterValidator, Field, PlainValidator, Strict, ValidationInfo, model_validator
 
 from gslb.balancer.own_address import is_loopback
 from gslb.config.schema import plugins
 from gslb.config.schema.error_pages import ErrorPages
 from gslb.config.schema.limits import LIMITS_MAX, LimitSection
 from gslb.config.schema.listeners import Listeners, OptionalAccessLog, RealIpHeader, TrustedProxies
+from gslb.config.schema.match import HostPattern
 from gslb.config.schema.plugins import refusal_at
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.routes import ResponseHeaders, RouteSection
@@ -44,6 +45,7 @@ ADDRESSES_MAX = 64
 # The number of targets is limited, because each one is probed.
 TARGETS_MAX = 16
 INTERNAL_MAX = 1000
+GUARDED_MAX = 10_000
 ROUTES_MAX = 10_000
 POOLS_MAX = 1000
 
@@ -316,6 +318,15 @@ class RegionFile(Section):
             "/healthz}`; default for a download mirror: a HEAD request for its `url`"
         ),
     )
+    guarded_services: Annotated[tuple[HostPattern, ...], Strict(False), MaxLen(GUARDED_MAX)] = (
+        Field(
+            (),
+            description=(
+                "the services whose guards the balancer of `targets` has, too: see "
+                "docs/reference/guards.md"
+            ),
+        )
+    )
     internal: InternalSection | None = Field(
         None,
         description=(
@@ -346,9 +357,9 @@ class RegionFile(Section):
 
     @model_validator(mode="after")
     def _has_no_unused_keys(self) -> RegionFile:
-        if self.balancer is not None and self.keep_scheme:
-            message = "'keep_scheme' can't be combined with 'balancer'"
-            raise refusal_at(("keep_scheme",), message, "remove it")
+        for key in ("keep_scheme", "guarded_services"):
+            if self.balancer is not None and getattr(self, key):
+                raise refusal_at((key,), f"{key!r} can't be combined with 'balancer'", "remove it")
         dns_keys = self.model_fields_set & {"answer", "internal"}
         if dns_keys and self.is_mirror and not self.addresses:  # else `balancer` is missing
             remedy = "remove this key; or give the region `targets`, and a `url` without a path"

@@ -13,11 +13,11 @@ from gslb.common.text import some_names
 from gslb.config.compile.identity_fields import identity_fields
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.source import RouteList, Source
+from gslb.config.requests.table import RouteTable, route_tables
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection
-from gslb.config.validate.access_notes import RouteTable, route_tables
 from gslb.config.validate.reachability import passes_routes
 from gslb.config.validate.zones import path_of
 from gslb.health.checks.grpc import GrpcCheck

@@ -10,12 +10,14 @@ from gslb.config.compile.plan import compile_plan
 from gslb.config.compile.region_names import is_defined
 from gslb.config.files.key_directory import KeyDirectory
 from gslb.config.files.zone_names import absolute, could_be_absolute, is_placeholder, zone_of
+from gslb.config.requests.table import route_tables
 from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import suggest
 from gslb.config.schema.services import UpdateKeySection
 from gslb.config.validate.access_notes import access_notes
 from gslb.config.validate.child_zones import missing_ds_notes
 from gslb.config.validate.failover_notes import failover_notes
+from gslb.config.validate.guard_notes import guard_notes
 from gslb.config.validate.other_hosts import other_host_notes
 from gslb.config.validate.region_notes import region_notes
 from gslb.config.validate.route_differences import route_notes
@@ -89,6 +91,7 @@ def all_notes(config: Config) -> list[Remark]:
     """Return the notes about each subject. One that can concern many must be a `Remark`."""
     external = sorted(config.regions.keys() - config.balancers.keys() - config.mirrors)
     plan = compile_plan(config)
+    tables = route_tables(config, plan)
     result: list[Remark | str] = [
         *config.zone_notes,
         *_note_unused_dnssec_keys(config),
@@ -112,9 +115,10 @@ def all_notes(config: Config) -> list[Remark]:
         *_note_open_claims(config),
         *_note_unchecked_mirrors(config),
         *_note_unchecked_ports(config),
-        *access_notes(config, plan),
+        *guard_notes(config, tables),
+        *access_notes(config, tables),
         *failover_notes(config, plan),
-        *route_notes(config, plan),
+        *route_notes(config, tables),
         *region_notes(config),
         *service_route_notes(config),
         *other_host_notes(config, plan),

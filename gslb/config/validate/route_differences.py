@@ -1,17 +1,19 @@
 """Finds the requests that another region would treat differently from their own.
 
-Like access_notes.py, it makes up a path for each route, and asks both routers. Only the effect is
-compared: pools may have other names, and a route that merely adds a limit or a header isn't missed.
+It makes up a request for each route, and asks both tables. Only the effect is compared: pools may
+have other names, and a route that merely adds a limit or a header isn't missed.
 """
 
 from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import replace
 from typing import Literal, NamedTuple
 
+from gslb.common.remarks import Remark
 from gslb.common.text import some_names
+from gslb.config.requests.table import RouteTable
+from gslb.config.requests.wording import describe_route
 from gslb.config.schema.config import Config
-from gslb.config.validate.access_notes import RouteTable, describe_route
-from gslb.model import Plan, Route, closest
+from gslb.model import Route, closest
 from gslb.model.access import AccessChange, AccessPolicy
 from gslb.model.routes import Respond
 
@@ -52,22 +54,19 @@ def route_differences(home: RouteTable, other: RouteTable, host: str) -> Iterato
             yield RouteDifference("route", text)
 
 
-def route_notes(config: Config, plan: Plan) -> Iterator[str]:
-    """Note the regions of a service whose routes differ. access_notes.py covers access rules."""
+def route_notes(config: Config, all_tables: Mapping[str, RouteTable]) -> Iterator[Remark]:
+    """Note the regions of a service whose routes differ. guards.py covers their guards."""
     tables = {
-        name: RouteTable(balancer, plan.regions[name], plan.services)
-        for name, balancer in config.balancers.items()
-        if balancer.routes or not balancer.tcp_pools
+        name: table
+        for name, table in all_tables.items()
+        if table.balancer.routes or not table.balancer.tcp_pools
     }
-    affected: dict[str, set[str]] = {}
     for name, service in config.services.items():
         # A service's own addresses may lead past the balancer, as those of a database do.
         proxied = (tables.keys() & service.regions) - service.addresses.keys()
         own = {region: tables[region] for region in sorted(proxied)}
         for host in () if service.tcp_pool else (name, *service.aliases):
-            for note in _note_host(own, host):
-                affected.setdefault(note, set()).add(name)
-    yield from (f"{some_names(names)}: {note}" for note, names in affected.items())
+            yield from (Remark(name, note) for note in _note_host(own, host))
 
 
 def _note_host(tables: Mapping[str, RouteTable], host: str) -> Iterator[str]:

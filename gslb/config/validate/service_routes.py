@@ -1,12 +1,12 @@
-"""Checks that the routes of a service alone serve its hosts, and that nothing leads around them.
+"""Checks that the routes of a service alone serve its hosts.
 
 validate/routes.py has the checks that apply to the routes of regions, too.
 """
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
 
+from gslb.common.remarks import Remark
 from gslb.common.text import some_names
 from gslb.config.compile.region_names import route_host
 from gslb.config.files.source import RouteList, Source
@@ -14,12 +14,8 @@ from gslb.config.files.yaml_reader import Document
 from gslb.config.files.zone_names import hosts_matching
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
-from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import RegionFile
-from gslb.config.schema.routes import RouteSection
-from gslb.config.schema.service_routes import HttpSection
 from gslb.config.schema.services import ServiceSection
-from gslb.config.validate.route_hosts import serves
 from gslb.config.validate.routes import check_route_list
 from gslb.config.validate.urls import has_front_door
 from gslb.config.validate.zones import path_of
@@ -44,18 +40,16 @@ def check_service_routes(main: Source[ClusterFile], regions: Sequence[Source[Reg
     for source in regions:
         if len(source.route_lists) > 1:
             _check_hosts(main.document, cluster, source, redirecting - {source.region})
-        if source.route_lists:
-            _check_logins(cluster, source)
     _check_unused_regions(cluster, main.route_lists, regions)
 
 
-def service_route_notes(config: Config) -> Iterator[str]:
+def service_route_notes(config: Config) -> Iterator[Remark]:
     """Note routes that have no effect where their author may expect one."""
     yield from _note_other_balancers(config)
     yield from _note_unreached_routes(config)
 
 
-def _note_unreached_routes(config: Config) -> Iterator[str]:
+def _note_unreached_routes(config: Config) -> Iterator[Remark]:
     """Note routes for certain paths of any host, in regions whose services all have their own."""
     services = config.services.values()
     moved = {region for one in services if one.http for region in one.regions}
@@ -66,24 +60,23 @@ def _note_unreached_routes(config: Config) -> Iterator[str]:
         if name in moved and any(
             route.matches_any_host and not route.match.takes_all for route in balancer.routes
         ):
-            yield (
-                f"{name}: the routes in its file get no requests of its services, which all have "
-                "`http`. Move them to `http.routes` in gslb.yaml, or give them a `host`"
+            yield Remark(
+                name,
+                "the routes in its file get no requests of its services, which all have "
+                "`http`. Move them to `http.routes` in gslb.yaml, or give them a `host`",
             )
 
 
-def _note_other_balancers(config: Config) -> Iterator[str]:
+def _note_other_balancers(config: Config) -> Iterator[Remark]:
     """Note the regions in which the routes of a service have no effect."""
-    affected: dict[frozenset[str], list[str]] = {}
     balancers = config.balancers
     for name, service in config.services.items():
         if service.http and (others := frozenset(service.regions).difference(balancers)):
-            affected.setdefault(others, []).append(name)
-    for others, names in affected.items():
-        yield (
-            f"{some_names(names)}: `http` has no effect in {some_names(others)}, where the balancer "
-            "isn't gslb's. Give that balancer the same routes, access rules and logins"
-        )
+            yield Remark(
+                name,
+                f"`http` has no effect in {some_names(others)}, where the balancer isn't gslb's. "
+                "Give that balancer the same routes",
+            )
 
 
 def _check_against_service(written: RouteList, service: ServiceSection) -> None:
@@ -171,76 +164,6 @@ def _owner_of(host: str, owners: Mapping[str, str]) -> str:
     """Return a service whose routes match a host, which may have a port; or ""."""
     patterns = sorted(hosts_matching(host_name(host)) | {host})
     return next((owners[pattern] for pattern in patterns if pattern in owners), "")
-
-
-# Logins
-
-
-class _Guard(NamedTuple):
-    """The requests that need a login on their way to a pool. `service` is "" for a region's route."""
-
-    service: str
-    hosts: tuple[str, ...]
-
-    def covers(self, service: str, route: RouteSection) -> bool:
-        """Return whether a route gets only hosts for which the login is asked."""
-        if service != self.service:
-            return False
-        hosts = route.match.host_patterns
-        return service in self.hosts or all(serves({*self.hosts}, host) for host in hosts)
-
-    def __str__(self) -> str:
-        return "the region's route" if self.hosts == ("*",) else some_names(self.hosts)
-
-
-def _without_copies(cluster: ClusterFile, lists: Sequence[RouteList]) -> Iterator[RouteList]:
-    """Leave out the services with an earlier one's `http`, which are like its aliases."""
-    seen: dict[str, HttpSection] = {}  # by their text, because sections can't be hashed
-    for written in lists:
-        http = cluster.services[written.service].http if written.service else None
-        # A route with a `host` applies to only some names, so the services would differ.
-        if http is not None and not any(route.match.hosts for route in http.routes):
-            text = repr(http)
-            if seen.get(text) == http:
-                continue
-            seen[text] = http
-        yield written
-
-
-def _check_logins(cluster: ClusterFile, source: Source[RegionFile]) -> None:
-    """Report the ways to a pool that would bypass the login in front of it.
-
-    A login of a single route counts, too, because its servers can't tell by which Host a request
-    for that path has come.
-    """
-    assert source.balancer is not None
-    lists = list(_without_copies(cluster, source.route_lists))
-    guards: dict[str, dict[_Guard, None]] = {}  # by pool
-    for written in lists:
-        for route in written.routes:
-            for _, pool in route.destination_pools() if route.access.auth else ():
-                guard = _Guard(written.service, route.match.host_patterns)
-                guards.setdefault(pool, {})[guard] = None
-
-    def report(document: Document, path: KeyPath, pool: str, guard: _Guard, remedy: str) -> None:
-        message = f"this leads to the pool {pool} of {source.region} without the login of {guard}"
-        document.add_at(path, message, remedy)
-
-    remedy = "give this route an `auth`, or `auth: none` if it is meant to be open"
-    for written in lists:
-        for index, route in enumerate(written.routes):
-            for key, pool in route.destination_pools() if route.auth is None else ():
-                avoided = (
-                    one for one in guards.get(pool, ()) if not one.covers(written.service, route)
-                )
-                if first := next(avoided, None):
-                    report(written.document, (*written.path_of(index), *key), pool, first, remedy)
-
-    for index, listener in enumerate(source.balancer.listen):
-        if listener.pool in guards:
-            path = "balancer", "listen", index, "tcp"
-            first = next(iter(guards[listener.pool]))
-            report(source.document, path, listener.pool, first, "give it a pool of its own")
 
 
 def _check_unused_regions(

@@ -56,6 +56,7 @@ POOL: Table = {
     },
     "queue": _NO_QUEUE,  # but see `_PRIMARY_POOL`
     "limits": "use the balancer's client_connections, or the servers' max_connections",
+    "virtual_hosts": "the clients of a TCP listener can send any host",
     "sticky": "algorithm: ip_hash keeps a client on one server",
     "tls": "servers get TLS only from the clients of a listener without tls; checks use health.tls",
     "http2": f"{_UNCHANGED}, including HTTP/2",

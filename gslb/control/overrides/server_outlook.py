@@ -14,8 +14,8 @@ from dataclasses import replace
 from functools import cache
 from typing import NamedTuple
 
+from gslb.config.requests.table import RouteTable
 from gslb.config.schema.config import Config
-from gslb.config.validate.access_notes import RouteTable
 from gslb.control.overrides.resolution import Facts
 from gslb.control.traffic.server_table import ServerRows
 from gslb.health.overrides import (
@@ -145,7 +145,7 @@ class ServerOutlook:
         routes = (one for host in table.hosts for one in table.of_host(host) if one.pools)
         routed = {pool for one in routes for pool in one.used_pools}
         if not balancer.routes:
-            routed = routed - balancer.tcp_pools or routed
+            routed = routed or set(balancer.pools)
         counted = [name for name in routed if not balancer.pools[name].role]
         usable, total = self._weights(region, overrides)
         weight = sum(total[name] for name in counted)

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.key_directory import KeyDirectory
+from gslb.config.requests.changes import request_changes, weaker_access
 from gslb.config.schema.config import Config
 from gslb.config.validate.child_zones import ds_error
 from gslb.config.validate.route_certificates import certified_names, is_covered, uncertified_hosts
@@ -20,7 +21,7 @@ from gslb.control.dns.claims.component import saved_claims
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import large_changes, with_saved_databases
 from gslb.control.plans.recent_networks import saved_clients
-from gslb.control.rollout.route_changes import lost_routes, weaker_access
+from gslb.control.rollout.route_changes import lost_routes
 from gslb.control.rollout.unused_routes import unused_routes
 from gslb.edge.dns.aliases import unproven_aliases, unproven_services
 from gslb.model import Plan
@@ -41,12 +42,17 @@ async def client_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
             *large_changes(plans.plan, config, recent),
             *lost_routes(plans.config, config),
             *unused_routes(plans.config, config),
-            *weaker_access(plans.config, config),
             *_lost_certificates(plans, config, draft),
             *lost_claims(old, new, saved_claims(plans.state_directory)),
         ]
 
-    return await plans.in_thread(compare)
+    return [*await access_findings(plans, config), *await plans.in_thread(compare)]
+
+
+async def access_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
+    """Return where `config` admits clients that are refused now. Even a rollback must accept these."""
+    old = plans.config
+    return await plans.in_thread(lambda: weaker_access(request_changes(old, config)))
 
 
 def _lost_certificates(plans: Plans, config: Config, draft: Plan) -> Iterator[ConfigFinding]:
@@ -68,13 +74,14 @@ def needs_reload(old: Config, new: Config, node: NodeOptions, state: StateDirect
     """Return whether a starting node must begin with `old`, and leave `new` to a reload.
 
     The node has no Plan yet, so this uses the GeoIP databases, the recent clients and the claims
-    that are saved in its state directory.
+    that are saved in its state directory. `weaker-access` doesn't count: a start can't ask, and
+    whoever has edited the files and restarted the node expects it to use them.
     """
     before = compile_plan(old, generation=0, region=None, geo=None)
     after = compile_plan(new, generation=0, region=None, geo=None)
     recent = saved_clients(state).sample(int(time.time() * 1000))
     findings = large_changes(with_saved_databases(before, old, state), new, recent)
-    findings += [*lost_routes(old, new), *weaker_access(old, new)]
+    findings += lost_routes(old, new)
     if any(service.source for service in old.services.values()):
         admissions = Admission(before, old.services), Admission(after, new.services)
         findings += lost_claims(*admissions, saved_claims(state))

@@ -1,4 +1,4 @@
-"""Finds risky changes of the regions' routes and access rules, which no health check notices.
+"""Finds risky changes of the regions' routes, which no health check notices.
 
 For example, dublin has no `routes`, so its only pool gets all requests. A revision adds a route for
 `/api/*`, and all other paths now get 404. That is the finding `no-route/www.example.com/dublin`.
@@ -10,23 +10,16 @@ once their old answers have expired.
 It compares configurations instead of Plans, so that an edge finds them in the preview.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
-from http import HTTPStatus
+from collections.abc import Iterator, Sequence
 
 from gslb.balancer.routing.router import Router
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
-from gslb.config.schema.region import BalancerSection
-from gslb.config.schema.routes import access_rule
-from gslb.config.validate.route_hosts import RouteIndex, route_indexes
 from gslb.control.rollout.models import RegionChanges
-from gslb.model import AccessPolicy, Route
+from gslb.model import Route
 from gslb.model.findings import ConfigFinding
 from gslb.model.server_address import unix_path
 from gslb.model.units import split_host_port
-
-RULES_SHOWN = 5
 
 
 def lost_routes(old: Config, new: Config) -> Iterator[ConfigFinding]:
@@ -137,46 +130,3 @@ def _router(all_routes: Sequence[Route]) -> Router[Route]:
         and all(one.source == "listener" or one.kind == "absent" for one in route.conditions)
     ]
     return Router(routes, routes)
-
-
-def weaker_access(old: Config, new: Config) -> Iterator[ConfigFinding]:
-    """Find regions that join a service without an access rule that one of its other regions has.
-
-    The networks in the rules aren't compared, because they may differ between regions on purpose.
-    """
-    rules_in = partial(_access_rules, new.balancers, route_indexes(new))
-    for name, service in new.services.items():
-        if name not in old.services:
-            continue
-        peers = set(service.regions).intersection(old.services[name].regions)
-        for region in sorted(set(service.regions) - peers):
-            expected = {rule for peer in peers for rule in rules_in(peer, name)}
-            if missing := sorted(expected - set(rules_in(region, name))):
-                text = (
-                    f"{name}: {region} would serve clients that its other regions refuse: it lacks "
-                    + ", ".join(missing[:RULES_SHOWN])
-                )
-                yield ConfigFinding.of("weaker-access", region, name, text=text)
-
-
-def _access_rules(
-    balancers: Mapping[str, BalancerSection],
-    indexes: Mapping[str, RouteIndex],
-    region: str,
-    service: str,
-) -> Iterator[str]:
-    """Describe each way in which a region refuses clients. Another balancer has no known one."""
-    balancer = balancers.get(region)
-    if balancer is None:
-        return
-    for_all = AccessPolicy(access_rule(balancer.allow, balancer.deny))
-    yield from (f"`balancer.{key}`" for key in for_all.restrictions)
-    if any(one.is_https and one.requires_client_certificate for one in balancer.listen):
-        yield "a listener that requires client certificates"
-    for route in indexes[region].of_service(service):
-        rules = [f"`{key}`" for key in route.access.restrictions]
-        if route.respond and route.respond.status >= HTTPStatus.BAD_REQUEST:
-            rules.append("a refusal")
-        for path in route.match.path_patterns:
-            pattern = path if isinstance(path, str) else path.text
-            yield from (f"{rule} for {pattern}" for rule in rules)

@@ -11,9 +11,9 @@ from functools import cached_property
 
 from gslb.common.text import some_names
 from gslb.config.compile.shared_hosts import regions_by_address
+from gslb.config.requests.table import RouteTable, route_tables
 from gslb.config.schema.alerts import traits_of
 from gslb.config.schema.config import Config
-from gslb.config.validate.access_notes import RouteTable, route_tables
 from gslb.config.validate.route_differences import route_differences
 from gslb.control.overrides.preview_responses import OverridePreview
 from gslb.control.preflight.models import ServiceTakeover, TakeoverFacts, ZoneServers

@@ -26,8 +26,11 @@ from ruamel.yaml import YAML
 from gslb.cli.main import cli
 from gslb.cli.offline import explain_offline
 from gslb.config.compile.plan import compile_plan
+from gslb.config.requests.table import route_tables
 from gslb.config.schema.alerts import RulesSection
 from gslb.config.validate.access_notes import access_notes
+from gslb.config.validate.guard_notes import guard_notes
+from gslb.config.validate.guards import all_ways
 from tests.support.config.json_schema import schema_errors
 from tests.support.repo import failover_times, features
 from tests.support.repo.primary_designs import DESIGNS, apply_design
@@ -346,7 +349,14 @@ def problems(folder: Path, file: str, content: str, page: str | None = None) -> 
     except ConfigError as error:
         return [str(problem) for problem in error.problems]
     # An example stands for all regions, so those of the sample aren't compared with it.
-    gaps = access_notes(config.model_copy(update={"services": {}}), compile_plan(config))
+    alone = config.model_copy(update={"services": {}})
+    tables = route_tables(config, compile_plan(config))
+    ways = [
+        f"{way.sample} gets around a guard"
+        for way in all_ways(alone, tables)
+        if file == "gslb.yaml" or way.sample.host not in config.services
+    ]
+    gaps = [*ways, *map(str, (*guard_notes(alone, tables), *access_notes(alone, tables)))]
     return [*schema_errors(folder / "regions" / file), *gaps]
 
 

@@ -8,7 +8,7 @@ from gslb.cli.check import check
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load_settings
-from gslb.control.rollout.route_changes import weaker_access
+from gslb.config.requests.changes import request_changes
 from tests.support.config.config_files import write
 from tests.support.measuring.counted_work import ExecutedLines
 
@@ -42,10 +42,17 @@ ROUTES = "  routes:\n"
 URLS = "urls: {west: 'http://w.s#.example.com', east: 'http://e.s#.example.com'}"
 DOOR = {"listen: []": "listen: [0.0.0.0:80]"}
 STICKY = {"p#: {": "p#: {sticky: {domain: s#.example.com}, "}
-IN_SERVICES = {"{match: {host: s#.example.com}, pool: p#}": "{pool: web}"}
+IN_SERVICES = {
+    "{match: {host: s#.example.com}, pool: p#}": "{pool: web}",
+    "web: {servers: [127.0.0.1:81]": "web: {servers: [127.0.0.1:82]",
+}
 HTTP = (
     "http: {allow: [10.0.0.0/8], auth: {forward: {pool: web, path: /a, headers: [X-U#]}}, "
     "routes: [{match: {path: /a}, pool: p#, auth: none}, {match: {path: /b/*}, pool: p#}]}"
+)
+SHARED = (
+    "http: {routes: [{match: {path: /a/*}, pool: web, allow: [10.0.0.0/8]}, "
+    "{match: {path: /v#/*}, pool: web, rewrite: {prefix: /w#/}}, {pool: web}]}"
 )
 # For each kind of configuration, what is replaced in these files.
 VALID = {
@@ -62,6 +69,17 @@ VALID = {
     },
     "routes in services": {**DOOR, **IN_SERVICES, "east]}": f"east], {HTTP}}}"},
     "routes in services with URLs": {**DOOR, **IN_SERVICES, "east]}": f"east], {URLS}, {HTTP}}}"},
+    "guards on one pool": {
+        **IN_SERVICES,
+        "east]}": f"east], {SHARED}}}",
+        "  routes:\n": "",
+        "    - {pool: web}\n": "",
+    },
+    "guards on an ingress": {
+        **IN_SERVICES,
+        "web: {": "web: {virtual_hosts: true, ",
+        "east]}": f"east], {SHARED.replace('/a/*', '/a#/*')}}}",
+    },
     "headers": {
         "  s#.example.com:": "  www.example.com:",
         "host: s#.example.com": "headers: {X-Version: a, X-Tenant: t#}",
@@ -70,6 +88,7 @@ VALID = {
 INVALID = {
     "captured services": {**DOOR, **STICKY},
     "routes around logins": {"east]}": f"east], {HTTP}}}"},
+    "routes around lists": {**IN_SERVICES, "east]}": f"east], {SHARED.replace('/a/*', '/a#/*')}}}"},
     "unknown pools": {"pool: p#": "pool: q#"},
     "unserved names": {"host: s#.example": "host: s#.exmaple"},
     "unreachable routes": {ROUTES: ROUTES + "    - {match: {}, pool: web}\n"},
@@ -110,15 +129,30 @@ def test_a_valid_configuration_takes_linear_time(tmp_path, changes):
         assert '"notes"' in done.output, done.output
         config = load_settings(ConfigTexts(tmp_path))
         PoolServices(compile_plan(config, region="west"))
-        assert not list(weaker_access(config, config))
 
     assert_linear(check_and_start)
+
+
+# Each removes all guards, or moves all routes.
+CHANGES = {"allow: [10.0.0.0/8]": "deny: [192.0.2.7]"}, {"path: /": "path: /c/"}
+
+
+@pytest.mark.parametrize("edits", CHANGES)
+@pytest.mark.parametrize("name", ["rules", "routes in services", "guards on one pool"])
+def test_comparing_what_requests_get_takes_linear_time(tmp_path, name, edits):
+    def compare(count):
+        old = load_settings(ConfigTexts(written(tmp_path, VALID[name], count)))
+        new = load_settings(ConfigTexts(written(tmp_path, VALID[name] | edits, count)))
+        assert len(request_changes(old, new)) >= count
+
+    assert_linear(compare)
 
 
 @pytest.mark.parametrize("changes", INVALID.values(), ids=INVALID)
 def test_errors_that_are_not_reported_take_linear_time(tmp_path, monkeypatch, changes):
     for module in ("yaml_reader", "diagnostics"):
         monkeypatch.setattr(f"gslb.config.files.{module}.PROBLEMS_MAX", 2)
+    monkeypatch.setattr("gslb.config.requests.servers.WAYS_MAX", 2)
 
     def refuse(count):
         done = CliRunner().invoke(check, [str(written(tmp_path, changes, count)), "--json"])

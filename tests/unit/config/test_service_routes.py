@@ -220,7 +220,7 @@ def test_networks_and_certificates_add_up(tmp_path):
 def test_all_routes_of_a_service_and_to_its_pool_remove_the_fields_of_its_sign_on(tmp_path):
     admin = f"{{match: {{path: /admin}}, pool: app, auth: {SIGN_ON}}}"
     services = service("app", f"routes: [{admin}, {{pool: web}}]"), service("www", TO_WEB)
-    routes = "{match: {host: a.test}, pool: app, auth: none}, {pool: web}"
+    routes = "{match: {host: a.test}, pool: app, may_bypass: [/admin]}, {pool: web}"
     find = router(config_of(tmp_path, *services, routes=routes))
     assert find("app.example.com").identity_fields == find("a.test").identity_fields == ("X-User",)
     assert find("www.example.com").identity_fields == find("b.test").identity_fields == ()
@@ -274,31 +274,6 @@ def test_a_change_of_a_service_is_no_change_of_the_regions_files(tmp_path):
 # Errors
 
 APP = service("app", f"routes: [{{match: {{path: /admin}}, pool: app, auth: {SIGN_ON}}}]")
-AROUND = "this leads to the pool app of west without the login of app.example.com"
-
-
-@pytest.mark.parametrize(
-    "route", ["pool: app", "pools: {web: 1, app: 0}", "pool: web, mirror: {pool: app}"]
-)
-def test_a_route_around_a_login_must_state_its_own(tmp_path, route):
-    assert errors(tmp_path, APP, routes=f"{{{route}}}") == [("west.yaml", ROUTES_LINE, AROUND)]
-    assert errors(tmp_path, APP, routes=f"{{{route}, auth: none}}") == []
-    other = service("www", f"routes: [{{{route}}}]")
-    assert errors(tmp_path, APP, other) == [("gslb.yaml", SERVICES_LINE + 1, AROUND)]
-    assert errors(tmp_path, APP, service("www", f"auth: none, routes: [{{{route}}}]")) == []
-
-
-def test_services_with_the_same_routes_do_not_lead_around_each_other(tmp_path):
-    """`gslb init` gives a domain and its www the same `http`."""
-
-    def count(*names, match="path: /admin", last=""):
-        http = f"routes: [{{match: {{{match}}}, pool: app, auth: {SIGN_ON}}}, {{pool: app}}]"
-        found = errors(tmp_path, *(service(name, http) for name in names), last)
-        return sum("without the login" in one[2] for one in found)
-
-    assert count("app", "www") == 0
-    assert count("app", "www", last=service("other", "routes: [{pool: app}]")) == 1
-    assert count("app", "*", match="path: /admin, host: app.example.com") > 0
 
 
 @pytest.mark.parametrize("key", ["auth", "cors"])
@@ -306,21 +281,6 @@ def test_off_in_a_route_points_to_none(tmp_path, key):
     """Without the key, the route would have the service's value."""
     with pytest.raises(ConfigError, match="to switch it off, write `none`"):
         config_of(tmp_path, service("app", f"routes: [{{pool: app, {key}: off}}]"))
-
-
-def test_any_login_for_some_hosts_guards_its_pool(tmp_path):
-    def routes(host, rest=""):
-        return f"{{match: {{path: /a, {host}}}, pool: app, auth: {SIGN_ON}}}, {{{rest}pool: app}}"
-
-    def count(*services, **more):
-        return sum("without the login" in one[2] for one in errors(tmp_path, *services, **more))
-
-    www = service("www")
-    assert count(www, routes=routes("host: a.test")) == 1
-    assert count(www, routes=routes("host: '*.test'", "match: {host: a.test}, ")) == 0
-    assert count(www, routes=routes("")) == 0
-    assert count(service("www", "routes: [{pool: app}]"), routes=routes("")) == 1
-    assert count(service("www", f"routes: [{routes('host: a.test')}]", "aliases: a.test")) == 1
 
 
 def test_a_region_that_leaves_a_service_does_not_open_its_pool(tmp_path):
@@ -331,11 +291,10 @@ def test_a_region_that_leaves_a_service_does_not_open_its_pool(tmp_path):
     assert config_of(tmp_path, shop, service("www").replace(", east", ""), west=region)
 
 
-def test_no_tcp_listener_leads_to_a_login_or_around_it(tmp_path):
+def test_the_pool_for_sign_on_has_no_tcp_listener(tmp_path):
     def with_listener(pool):
         return REGION.replace("0.0.0.0:80", f"0.0.0.0:80, {{address: '0.0.0.0:90', tcp: {pool}}}")
 
-    assert errors(tmp_path, APP, west=with_listener("app")) == [("west.yaml", 6, AROUND)]
     ((file, line, message),) = errors(tmp_path, APP, west=with_listener("sso"))
     assert (file, line) == ("gslb.yaml", SERVICES_LINE)
     assert "single sign-on needs one for HTTP" in message

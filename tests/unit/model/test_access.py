@@ -84,36 +84,40 @@ def test_a_policy_keeps_its_login_and_gains_the_other_restrictions_of_an_outer_o
 
 OPEN = AccessPolicy()
 OFFICE = AccessPolicy(AccessRule(NetworkSet.of(["10.0.0.0/8"])))
-NO_ABUSERS = AccessPolicy(AccessRule(deny=NetworkSet.of(["192.0.2.0/24"])))
 PASSWORD = AccessPolicy(auth=BasicAuth("users"))
 SIGN_ON = AccessPolicy(auth=ForwardAuth("sso", "/auth"))
 
 
-def test_a_policy_names_its_restrictions():
-    everything = PASSWORD.within(OFFICE).within(NO_ABUSERS).within(AccessPolicy(None, True))
-    assert list(everything.restrictions) == ["allow", "deny", "client_certificate", "auth"]
-    assert not OPEN.restrictions
+def test_lists_that_have_no_client_in_common_refuse_all():
     nobody = OFFICE.within(AccessPolicy(AccessRule(NetworkSet.of(["11.0.0.0/8"]))))
-    assert list(nobody.restrictions) == ["allow"]
     assert nobody.refusal(ip_address("10.0.0.1"), True) == "forbidden"
+
+
+def rule(allow=None, deny=()):
+    return AccessRule(allow and NetworkSet.of(allow), NetworkSet.of(deny))
 
 
 @pytest.mark.parametrize(
     ("own", "other", "expected"),
     [
-        (OFFICE, PASSWORD, True),
-        (PASSWORD, OFFICE, True),
-        (PASSWORD, PASSWORD.within(NO_ABUSERS), True),
-        (PASSWORD, NO_ABUSERS, True),
-        (NO_ABUSERS, NO_ABUSERS, True),
-        (NO_ABUSERS, PASSWORD, False),
-        (OPEN, PASSWORD, False),
-        (OFFICE, PASSWORD.within(OFFICE), False),
-        (PASSWORD, PASSWORD.within(OFFICE), False),
+        (rule(), rule(["10.0.0.0/8"]), "192.0.2.7"),
+        (rule(), rule(["0.0.0.0/0"]), "2001:db8::7"),
+        (rule(), rule(["0.0.0.0/0", "::/0"]), None),
+        (rule(["10.0.0.0/7"]), rule(["10.0.0.0/8"]), "11.0.0.0"),
+        (rule(["10.0.0.0/7"], ["11.0.0.0/8"]), rule(["10.0.0.0/8"]), None),
+        (rule(["10.0.0.0/8"]), rule(deny=["192.0.2.0/24"]), None),
+        (rule(deny=["0.0.0.0/9"]), rule(deny=["0.0.0.0/8"]), "0.128.0.0"),
+        (rule(), rule(deny=["0.0.0.0/8"]), "0.0.0.1"),
     ],
 )
-def test_which_policy_may_replace_another(own, other, expected):
-    assert own.may_replace(other) is expected
+def test_a_client_that_only_one_rule_admits(own, other, expected):
+    assert own.client_beyond(other) == (expected and ip_address(expected))
+
+
+def test_a_set_lists_its_networks():
+    networks = ["10.0.0.0/7", "128.0.0.0/1", "::/1"]
+    merged = NetworkSet.of(["10.0.0.0/8", "11.0.0.0/8", *networks[1:]])
+    assert list(map(str, merged.networks())) == networks
 
 
 @pytest.mark.parametrize(

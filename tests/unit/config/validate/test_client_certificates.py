@@ -1,13 +1,12 @@
 """What `gslb check` reports about routes, listeners and client certificates."""
 
 import json
+from pathlib import Path
 
 import pytest
 
-from gslb.config.compile.plan import compile_plan
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
-from gslb.config.validate.access_notes import access_notes
 from gslb.config.validate.region_notes import region_notes
 from gslb.errors import ConfigError
 from tests.support.config.config_files import EAST, FILES, changed, write
@@ -77,10 +76,10 @@ def test_the_check_of_a_service_needs_an_open_route(tmp_path):
     check(tmp_path, [STRICT, PLAIN], [PUBLIC | {"match": {"path": "/health"}}, PROTECTED], cluster)
 
 
-def test_a_region_without_the_requirement_is_noted(tmp_path):
-    config = check(tmp_path, [STRICT, PLAIN], [PROTECTED])
-    [note] = access_notes(config, compile_plan(config))
-    assert "www.example.com: nothing restricts /* in west" in note
+def test_a_region_without_the_requirement_is_an_error(tmp_path):
+    errors = check(tmp_path, [STRICT, PLAIN], [PROTECTED]).tolerated
+    assert {Path(one.file).name for one in errors} == {"west.yaml"}
+    assert all("without the client certificate of /*" in one.message for one in errors)
 
 
 def test_requests_that_fall_through_at_other_listeners_are_noted(tmp_path):

@@ -88,7 +88,10 @@ def test_bad_pairs_are_reported(tmp_path, authority, spoil, path, message, remed
 def test_a_cut_off_ca_file_stops_only_a_check(tmp_path, authority):
     bundle = tmp_path / "clients.pem"
     bundle.write_bytes(authority.file.read_bytes() + authority.file.read_bytes()[:100])
-    files = with_tls(authority.issue("*.example.com").listen, f', client_ca: "{bundle}"')
+    files = with_tls(
+        authority.issue("*.example.com").listen,
+        f', client_ca: "{bundle}", client_certificate: optional',
+    )
     assert messages_of(tmp_path, files, KeyChecks()) == []
     folder = tmp_path / "files"
     [problem] = load(folder, environment={}, keys=KeyChecks()).tolerated

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from gslb.config.load import load
+from gslb.config.requests.table import RouteTable
 from gslb.config.schema.region import BalancerSection
-from gslb.config.validate.access_notes import RouteTable
 from gslb.config.validate.notes import notes
 from gslb.config.validate.route_differences import route_differences
 from gslb.model import Location, Region

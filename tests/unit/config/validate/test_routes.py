@@ -101,7 +101,7 @@ def test_access_rules_need_a_shared_secret_and_belong_in_every_region(tmp_path):
     assert problem.path == "balancer.routes[0].deny"
     assert "secrets: {cookie:" in problem.remedy
     noted = notes(loaded(tmp_path, files(route), KEY=KEY))
-    assert any("www.example.com: nothing restricts /a in east" in note for note in noted)
+    assert any("east: it serves the clients in the `deny` of /a in west" in note for note in noted)
 
 
 def test_the_front_door_outlasts_routes_and_pools(tmp_path):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gslb.control.rollout.route_changes import lost_routes, weaker_access
+from gslb.control.rollout.route_changes import lost_routes
 from tests.support.config.config_files import changed, loaded
 
 WWW = "no-route/www.example.com/east"
@@ -40,35 +40,6 @@ def test_a_service_that_had_no_home_page_loses_none(tmp_path):
     assert not names(lost_routes(old, new))
 
 
-ADMIN = "routes: [{match: {path: %s}, %s}, {match: {}, pool: web}]"
-
-
-@pytest.mark.parametrize(
-    "rule",
-    [
-        "allow: [10.0.0.0/8]",
-        "deny: [10.0.0.0/8]",
-        ADMIN % ("/admin", "pool: web, allow: [10.0.0.0/8]"),
-        ADMIN % ("{regex: /a.*}", "respond: {status: 403}"),
-        ADMIN % ("/admin", "pool: web, auth: {forward: {pool: web, path: /auth}}"),
-    ],
-)
-def test_a_region_must_join_a_service_with_the_access_rules_of_its_peers(tmp_path, rule):
-    def load(regions, **files):
-        main = changed("gslb.yaml", "regions: [east]", f"regions: {regions}")
-        main += "secrets: {cookie: {env: KEY}}\n"
-        return loaded(tmp_path, {"gslb.yaml": main, **east_with(rule), **files}, KEY="x" * 40)
-
-    old = load("[east]")
-    new = load("[east, west]")
-    assert names(weaker_access(old, new)) == ["weaker-access/west/api.example.com"]
-    assert not names(weaker_access(new, new)), "it is asked only once"
-
-    west = east_with(rule.replace("10.0", "11.0"))["east.yaml"].replace("east", "west")
-    new = load("[east, west]", **{"west.yaml": west})
-    assert not names(weaker_access(old, new))
-
-
 def test_a_region_without_any_route_to_a_pool_would_be_down(tmp_path):
     redirect = "{match: {}, redirect: {to: 'https://example.org/'}}"
     old = loaded(tmp_path)
@@ -76,17 +47,6 @@ def test_a_region_without_any_route_to_a_pool_would_be_down(tmp_path):
     assert names(lost_routes(old, new)) == ["region-down/east"]
     new = loaded(tmp_path, east_with(f"routes: [{{match: {{path: /a}}, pool: web}}, {redirect}]"))
     assert not names(lost_routes(old, new))
-
-
-def test_the_rules_of_a_region_do_not_count_for_a_service_with_its_own_routes(tmp_path):
-    def load(regions):
-        http = "http: {routes: [{match: {path: /a}, pool: web}]}"
-        main = changed("gslb.yaml", "regions: [east]", f"regions: {regions}\n    {http}")
-        main += "secrets: {cookie: {env: KEY}}\n"
-        east = east_with(ADMIN % ("/admin", "pool: web, allow: [10.0.0.0/8]"))
-        return loaded(tmp_path, {"gslb.yaml": main, **east}, KEY="x" * 40)
-
-    assert not names(weaker_access(load("[east]"), load("[east, west]")))
 
 
 @pytest.mark.parametrize(

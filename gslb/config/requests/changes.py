@@ -1,0 +1,395 @@
+"""Tells what a new configuration changes for requests, and where it admits clients that were refused.
+
+Each such change has a finding `weaker-access`, which is named after the host and the path:
+
+- A request that had a guard has lost it (differences.py).
+- A new route leads to servers and paths that were guarded for another host (servers.py).
+- A service gains a region that lacks a guard, or a name falls to a wildcard with more regions.
+- A route gains a path in `may_bypass`, or a pool gains `virtual_hosts`.
+
+It compares configurations instead of Plans, so that an edge finds all of it for the preview.
+"""
+
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Annotated, NamedTuple
+
+from gslb.common.text import NAMES_MAX, some_names
+from gslb.config.compile.plan import compile_plan
+from gslb.config.requests.differences import (
+    RequestDifference,
+    Side,
+    differences,
+    effect_of,
+    match_of,
+)
+from gslb.config.requests.outcome import Demands, RequestOutcome
+from gslb.config.requests.servers import servers_of, ways_past_old_guards
+from gslb.config.requests.table import RouteTable, Website, listener_kind, route_tables
+from gslb.config.requests.ways_around import ALL_PATHS, Way, guard_kinds, ways_past_region
+from gslb.config.requests.wording import (
+    describe_action,
+    describe_demands,
+    describe_kinds,
+    describe_route,
+)
+from gslb.config.schema.config import Config
+from gslb.model import AccessRule, Plan, Route
+from gslb.model.findings import ConfigFinding, path_parts
+from gslb.model.keys import doc
+
+WEAKER_ACCESS = "weaker-access"
+ANY_HOST = "*"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RequestChange:
+    """What some requests get before and after a change."""
+
+    hosts: Annotated[Sequence[str], doc("`*` is any host, or any that no route names")]
+    requests: Annotated[str, doc("their path and conditions; empty for all")] = ""
+    regions: Annotated[Sequence[str], doc("empty for all regions of these hosts")] = ()
+    before: str
+    after: str
+    finding: Annotated[str, doc("the value for `--accept`, if it admits further clients")] = ""
+
+    def __str__(self) -> str:
+        subject = " ".join(filter(None, (some_names(self.hosts), self.requests)))
+        where = f" in {some_names(self.regions)}" if self.regions else ""
+        return f"{subject}{where}: {self.before} -> {self.after}"
+
+
+def request_changes(old: Config, new: Config) -> list[RequestChange]:
+    """Return the changes in the order of the routes. Regions with the same change share one."""
+    if (old.services, old.regions) == (new.services, new.regions):
+        return []
+    before, after = _Revision.of(old), _Revision.of(new)
+    regions: dict[RequestChange, list[str]] = {}
+    for region in sorted(before.tables.keys() & after.tables.keys()):
+        for change in dict.fromkeys(_Region(before, after, region).changes()):
+            regions.setdefault(change, []).append(region)
+
+    changes = []
+    for change, names in regions.items():
+        service = new.services.get(change.hosts[0])
+        everywhere = after.tables.keys() & service.regions if service else after.tables.keys()
+        changes.append(change if everywhere <= {*names} else replace(change, regions=tuple(names)))
+    return [*changes, *dict.fromkeys(_new_regions(before, after)), *_new_owners(before, after)]
+
+
+def weaker_access(changes: Iterable[RequestChange]) -> list[ConfigFinding]:
+    """Return the findings of the changes that admit further clients."""
+    return [ConfigFinding(one.finding, str(one)) for one in changes if one.finding]
+
+
+def reopened(tried: Config, confirmed: Config) -> str:
+    """Return a sentence about what the way back from a trial opens again, or "" if nothing."""
+    texts = [str(one) for one in request_changes(tried, confirmed) if one.finding]
+    more = f"; and {len(texts) - NAMES_MAX:,} more" if len(texts) > NAMES_MAX else ""
+    return f"The undo has reopened {'; '.join(texts[:NAMES_MAX])}{more}" if texts else ""
+
+
+def _finding(*subject: str) -> str:
+    return ConfigFinding.of(WEAKER_ACCESS, *subject, text="").name
+
+
+class _Revision(NamedTuple):
+    config: Config
+    plan: Plan
+    tables: Mapping[str, RouteTable]
+
+    @classmethod
+    def of(cls, config: Config) -> _Revision:
+        plan = compile_plan(config)
+        return cls(config, plan, route_tables(config, plan))
+
+    def regions_of(self, host: str) -> Sequence[str]:
+        service = self.config.services.get(self.plan.service_of(host))
+        return service.regions if service else ()
+
+    def names_in(self, region: str) -> Iterator[str]:
+        for name, service in self.config.services.items():
+            if region in service.regions and not service.tcp_pool:
+                yield from (name, *service.aliases)
+
+
+class _Region:
+    """Compares the tables of a region that has a balancer in both configurations."""
+
+    def __init__(self, before: _Revision, after: _Revision, name: str) -> None:
+        self._before, self._after, self._name = before, after, name
+        self._old, self._new = before.tables[name], after.tables[name]
+        self._changed_sites: set[Website] = set()
+
+    def changes(self) -> Iterator[RequestChange]:
+        old, new = self._old, self._new
+        if old.balancer == new.balancer and old.routes == new.routes:
+            return
+        yield from self._of_balancer()
+        yield from self._of_tcp_listeners()
+        sides = self._sides()
+        for hosts in self._alike_hosts():
+            yield from self._of_hosts(hosts, sides)
+        for way in ways_past_old_guards(old, new, self._has_changed):
+            if self._is_new(way):
+                yield self._of_way(way)
+
+    # The whole region
+
+    def _of_balancer(self) -> Iterator[RequestChange]:
+        old, new = self._old, self._new
+        if old.access != new.access:
+            # The lists may only have moved to the routes.
+            rules = {route.access.networks for route in new.routes if not route.refuses_all}
+            rules.update([None] if new.balancer.tcp_pools else [])
+            is_weaker = any(
+                Demands(one).within(new.access).lacks(Demands(old.access)) for one in rules
+            )
+            before, after = _describe_demands(Demands(old.access), Demands(new.access))
+            finding = _finding(self._name) if is_weaker else ""
+            yield RequestChange(hosts=(ANY_HOST,), before=before, after=after, finding=finding)
+        for name, pool in new.balancer.pools.items():
+            earlier = old.balancer.pools.get(name)
+            if pool.virtual_hosts and not (earlier and earlier.virtual_hosts):
+                yield RequestChange(
+                    hosts=(ANY_HOST,),
+                    requests=f"to the pool {name}",
+                    before="the guards of one host are needed for all",
+                    after="its servers must tell hosts apart",
+                    finding=_finding("virtual-hosts", name),
+                )
+
+    def _of_tcp_listeners(self) -> Iterator[RequestChange]:
+        """A listener's certificates may have guarded its pool, at whichever address."""
+        earlier = [one for one in self._old.balancer.listen if one.pool]
+        for listener in self._new.balancer.listen:
+            same = [one for one in earlier if one.pool == listener.pool]
+            old = next((one for one in same if one.address == listener.address), None)
+            old = old or min(same, key=lambda one: one.requires_client_certificate, default=None)
+            before, after = (Demands.of((), one, ()) for one in (old or listener, listener))
+            if before != after:
+                texts = _describe_demands(before, after)
+                yield RequestChange(
+                    hosts=(ANY_HOST,),
+                    requests=f"by TCP to the pool {listener.pool}",
+                    before=texts[0],
+                    after=texts[1],
+                    finding=_finding("tcp", listener.pool) if after.lacks(before) else "",
+                )
+
+    def _sides(self) -> list[tuple[Side, Side]]:
+        """Pair each listener with the one that its clients have used until now."""
+        pairs: dict[Hashable, tuple[Side, Side]] = {}
+        for listener in self._new.balancer.http_listeners():
+            if earlier := self._old.listener_like(listener):
+                key = listener_kind(earlier), listener_kind(listener)
+                pairs.setdefault(key, (Side(self._old, earlier), Side(self._new, listener)))
+        return list(pairs.values())
+
+    # Hosts
+
+    def _alike_hosts(self) -> Iterable[list[str]]:
+        """Group the hosts that have the same routes before and after. Services come first."""
+        names = *self._after.names_in(self._name), *self._before.names_in(self._name)
+        groups: dict[Hashable, list[str]] = {}
+        for host in dict.fromkeys((*names, *self._new.hosts, *self._old.hosts)):
+            groups.setdefault((self._old.site_of(host), self._new.site_of(host)), []).append(host)
+        return groups.values()
+
+    def _of_hosts(
+        self, hosts: Sequence[str], sides: Sequence[tuple[Side, Side]]
+    ) -> Iterator[RequestChange]:
+        host = hosts[0]
+        old, new = self._old.site_of(host), self._new.site_of(host)
+        services = self._before.config.services, self._after.config.services
+        names = tuple(one for one in hosts if any(one in known for known in services))
+        names = names or (host if old.host or new.host else ANY_HOST,)
+        subject = names[0] if len(names) == 1 else ANY_HOST
+        if _outline(self._old, old) != _outline(self._new, new):
+            self._changed_sites.add(new)
+
+        for label in sorted(_bypassed(self._new, new) - _bypassed(self._old, old)):
+            yield RequestChange(
+                hosts=names,
+                requests=label,
+                before="needs the guards of other routes",
+                after="may bypass them",
+                finding=_finding(subject, *path_parts(label)),
+            )
+
+        was_here = any(self._name in self._before.regions_of(one) for one in hosts)
+        if new.host and not old.host and not was_here:
+            return  # it is new here, so it had no clients
+        regions = list(map(self._after.regions_of, hosts))
+        if all(one and self._name not in one for one in regions):
+            return  # the region forwards the requests of a service that doesn't list it
+        # That a host is gone is a change of its own.
+        is_gone = was_here and not any(self._name in one for one in regions)
+        for pair in sides:
+            for difference in differences(*pair, host):
+                change = self._of_difference(names, subject, difference)
+                if change and (change.finding or not (is_gone or difference.is_spelling)):
+                    yield change
+
+    def _of_difference(
+        self, hosts: tuple[str, ...], subject: str, difference: RequestDifference
+    ) -> RequestChange | None:
+        like, _, before, after, is_spelling = difference
+        is_weaker = bool(after.lifts(before, self._new.access))
+        texts = _describe_outcomes(before, after)
+        if texts is None:
+            return None
+        requests = describe_route(replace(like, hosts=()))
+        return RequestChange(
+            hosts=hosts,
+            requests=f"other spellings of {requests}" if is_spelling else requests,
+            before=texts[0],
+            after=texts[1],
+            finding=_finding(subject, *path_parts(like.path_label)) if is_weaker else "",
+        )
+
+    # New ways to guarded servers
+
+    def _servers(self, table: RouteTable, pools: Iterable[str]) -> set[Hashable]:
+        sections = table.balancer.pools
+        return {
+            one for name in pools if name in sections for one in servers_of(name, sections[name])
+        }
+
+    def _has_changed(self, host: str, pool: str) -> bool:
+        if self._new.site_of(host) in self._changed_sites:
+            return True
+        old, new = self._old.balancer, self._new.balancer
+        return old.listen != new.listen or old.pools.get(pool) != new.pools[pool]
+
+    def _is_new(self, way: Way) -> bool:
+        """Return whether a request has neither reached these servers, nor been listed already."""
+        guarded = self._servers(self._old, way.guarded_pools)
+        if way.route is None:
+            return guarded.isdisjoint(self._servers(self._old, self._old.balancer.tcp_pools))
+        listener = self._old.listener_like(way.sample.listener)
+        assert listener is not None
+        before = Side(self._old, listener).outcome(way.sample)
+        after = self._new.outcome_of(way.sample)
+        is_listed = after.lifts(before, self._new.access) and (
+            self._old.site_of(way.sample.host).host or not way.sample.host
+        )
+        pools = before.route.destinations if before.route else ()
+        has_reached = not guarded.isdisjoint(self._servers(self._old, pools))
+        return not is_listed and not (has_reached and before.server_path == after.server_path)
+
+    def _of_way(self, way: Way) -> RequestChange:
+        host = way.guard.host or ANY_HOST
+        by = f"by TCP at {way.sample.listener.address}" if way.route is None else f"by {way.sample}"
+        return RequestChange(
+            hosts=(host,),
+            requests=way.guard.label,
+            before=f"needs its {describe_kinds(way.lifted)}",
+            after=f"open {by}",
+            finding=_finding(host, *path_parts(way.guard.label)),
+        )
+
+
+def _outline(table: RouteTable, site: Website) -> list[Hashable]:
+    return [(match_of(route), effect_of(route)) for route in table.routes_around(site)]
+
+
+def _bypassed(table: RouteTable, site: Website) -> set[str]:
+    return {label for route in site.routes for label in table.section(route).may_bypass}
+
+
+def _describe_demands(before: Demands, after: Demands) -> tuple[str, str]:
+    """Return two texts that differ."""
+    old, new = describe_demands(before), describe_demands(after)
+    if old == new and before.networks == after.networks:
+        old, new = (describe_demands(one, in_detail=True) for one in (before, after))
+    if old != new:
+        return old, new
+    rules = before.networks or AccessRule(), after.networks or AccessRule()
+    if client := rules[1].client_beyond(rules[0]):
+        return old, f"{new}, which now admits {client}"
+    if client := rules[0].client_beyond(rules[1]):
+        return old, f"{new}, which now refuses {client}"
+    return old, f"{new}, but other ones"
+
+
+def _describe_outcomes(before: RequestOutcome, after: RequestOutcome) -> tuple[str, str] | None:
+    """Describe only what differs, or return None if nothing does."""
+    parts = []
+    actions = describe_action(before), describe_action(after)
+    if actions[0] != actions[1]:
+        parts.append(actions)
+    if before.route is None or after.route is None or before.refused_by or after.refused_by:
+        # Guards are news only on the side that admits anybody.
+        texts = [_with_demands(*pair) for pair in zip(actions, (before, after), strict=True)]
+        return (texts[0], texts[1]) if parts else None
+    if before.demands != after.demands:
+        parts.insert(0, _describe_demands(before.demands, after.demands))
+    if before.route.limits != after.route.limits:
+        parts.append((_describe_limits(before.route), _describe_limits(after.route)))
+    return (", ".join(p[0] for p in parts), ", ".join(p[1] for p in parts)) if parts else None
+
+
+def _with_demands(action: str, outcome: RequestOutcome) -> str:
+    is_guarded = outcome.demands.kinds and not outcome.refused_by
+    return f"{describe_demands(outcome.demands)}, {action}" if is_guarded else action
+
+
+def _describe_limits(route: Route) -> str:
+    return f"limited by {' '.join(route.limits)}" if route.limits else "no limit of its own"
+
+
+# Services that change their regions
+
+
+def _new_regions(before: _Revision, after: _Revision) -> Iterator[RequestChange]:
+    """Find the regions that join a service, or get another balancer, and lack one of its guards."""
+    for name, service in after.config.services.items():
+        old = before.config.services.get(name)
+        peers = [before.tables[one] for one in old.regions if one in before.tables] if old else []
+        for region in service.regions if old and peers else ():
+            assert old is not None
+            is_same_kind = (region in before.tables) == (region in after.tables)
+            if region in old.regions and is_same_kind:
+                continue
+            finding = _finding(region, name)
+            joined = RequestChange(hosts=(name,), regions=(region,), before="", after="")
+            hosts = name, *service.aliases
+            if region not in after.tables:
+                if any(guard_kinds(peer, hosts) for peer in peers):
+                    text = "another balancer, whose guards gslb can't see"
+                    yield replace(joined, before="guarded by gslb", after=text, finding=finding)
+                continue
+            for way in _ways_past_regions(peers, after.tables[region], hosts):
+                yield replace(
+                    joined,
+                    requests=way.guard.label if way.guard.label != ALL_PATHS else "",
+                    before=f"needs its {describe_kinds(way.lifted)} in the other regions",
+                    after="open in this one",
+                    finding=finding,
+                )
+
+
+def _ways_past_regions(
+    peers: Sequence[RouteTable], table: RouteTable, hosts: Sequence[str]
+) -> Iterator[Way]:
+    for peer in peers:
+        for host in {(peer.site_of(one), table.site_of(one)): one for one in hosts}.values():
+            yield from ways_past_region(peer, table, host, skips_intended=False)
+
+
+def _new_owners(before: _Revision, after: _Revision) -> Iterator[RequestChange]:
+    """Find the names that fall to a wildcard service, and so to regions that they didn't have."""
+    for name, service in before.config.services.items():
+        for host in (name, *service.aliases):
+            owner = after.plan.service_of(host)
+            heir = after.config.services.get(owner)
+            if heir is None or host == owner or host in heir.aliases or owner == name:
+                continue
+            if not set(heir.regions) <= set(service.regions):
+                yield RequestChange(
+                    hosts=(host,),
+                    before=f"only {some_names(service.regions)}",
+                    after=f"{some_names(heir.regions)}, by {owner}",
+                    finding=_finding(host),
+                )

@@ -1,0 +1,343 @@
+"""Finds the ways around a guard that end at its servers: another host, a rewrite, or a TCP listener.
+
+Guards and routes are compared by the paths that their servers get. For example, www guards `/admin/*`,
+and api sends `/v1/*` to the same server without its prefix. Both deliver `/admin/x`, which a client of
+api writes as `/v1/admin/x`. Each of the two requests then goes through its table, and the outcomes
+are compared.
+
+A thousand services may share one pool. So equal guards form a group, as do routes with equal paths
+and guards, and a route is left alone once it has a few ways.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Literal, NamedTuple
+
+from gslb.balancer.routing.normal_path import normal_path
+from gslb.balancer.routing.paths_below import below, implicit_guards
+from gslb.config.requests.outcome import Demands, Kind, RequestOutcome
+from gslb.config.requests.paths import PathIndex, Paths, common_path
+from gslb.config.requests.rewrites import changes_paths, client_path, server_paths
+from gslb.config.requests.samples import Sample, find_sample
+from gslb.config.requests.table import RouteTable, Website
+from gslb.config.requests.ways_around import (
+    ALL_PATHS,
+    HostGuard,
+    Way,
+    depends_on_fields,
+    is_exception,
+    lacking,
+    waived,
+)
+from gslb.config.schema.pool import PoolSection
+from gslb.http.request import host_name
+from gslb.model import AccessPolicy, Listener, Route
+
+WAYS_MAX = 10  # for one route. The next ones are reported once these are closed.
+
+
+class _Guarded(NamedTuple):
+    """The requests with some `paths` must pass `route`, and `target` would deliver them."""
+
+    guard: HostGuard
+    route: Route
+    paths: Paths
+    target: Route
+
+
+class _Entry(NamedTuple):
+    """A route to some servers, with a host for which it gets requests."""
+
+    host: str
+    route: Route
+    pool: str
+
+
+@dataclass(slots=True)
+class _Group:
+    """The guards of several hosts that match alike, and protect the same paths of their servers.
+
+    Attributes:
+        paths: As the servers get them.
+        demands: Those of its guards, each once.
+        lifted: The results of `_first_lifted`.
+    """
+
+    paths: Paths
+    members: list[_Guarded] = field(default_factory=list)
+    sites: set[Website] = field(default_factory=set)
+    demands: set[Demands] = field(default_factory=set)
+    lifted: dict[Hashable, tuple[_Guarded, set[Kind]] | None] = field(default_factory=dict)
+
+
+def server_ways(table: RouteTable) -> Iterator[Way]:
+    """Find the ways to guarded servers that the configuration doesn't declare as intended."""
+    return _Search(table, table).ways(lambda _host, _pool: True)
+
+
+def ways_past_old_guards(
+    old: RouteTable, new: RouteTable, has_changed: Callable[[str, str], bool]
+) -> Iterator[Way]:
+    """Find the ways to what `old` has guarded, intended or not, for some hosts and pools of `new`."""
+    return _Search(old, new).ways(has_changed)
+
+
+def servers_of(name: str, pool: PoolSection) -> set[Hashable]:
+    """Return what identifies the servers of a pool. Its name stands for those that are added later."""
+    servers: set[Hashable] = {name, *((one.host.lower(), one.port) for one in pool.servers)}
+    if (found := pool.discovery) is not None:
+        servers.add((found.name or found.kubernetes, found.port))
+    return servers
+
+
+class _Search:
+    """Compares the guards of one table with the routes of the same or a later one."""
+
+    def __init__(self, guarded: RouteTable, table: RouteTable) -> None:
+        self._guarded = guarded
+        self._table = table
+        self._skips_intended = guarded is table
+        self._labels: dict[int | str, set[str]] = defaultdict(set)  # found, by route or listener
+
+    def ways(self, is_wanted: Callable[[str, str], bool]) -> Iterator[Way]:
+        if not self._guarded.has_guards:
+            return
+        guards: dict[str, list[_Guarded]] = defaultdict(list)
+        for one in _guarded_paths(self._guarded):
+            for pool in one.target.pools:
+                guards[pool].append(one)
+        entries: dict[str, list[_Entry]] = defaultdict(list)
+        for entry in _entries(self._table):
+            if is_wanted(entry.host, entry.pool):
+                entries[entry.pool].append(entry)
+
+        for guarded_pools, pools in self._pools_by_server():
+            own = [one for pool in guarded_pools for one in guards[pool]]
+            if not own:
+                continue
+            for listener in self._table.balancer.listen:
+                if listener.pool in pools and is_wanted("", listener.pool):
+                    yield from self._tcp_way(listener, own)
+            others = [entry for pool in pools for entry in entries[pool]]
+            sections = [self._table.balancer.pools[pool] for pool in pools]
+            tells_hosts_apart = any(one.virtual_hosts for one in sections) and not any(
+                one.auto_host_rewrite for one in sections
+            )
+            for scope in (
+                self._by_server_host(own, others) if tells_hosts_apart else [(own, others)]
+            ):
+                yield from self._ways_in(*scope)
+
+    def _pools_by_server(self) -> Iterable[tuple[tuple[str, ...], tuple[str, ...]]]:
+        """Return the pools of both tables that have a common server, each combination once."""
+        by_server: dict[Hashable, tuple[list[str], list[str]]] = defaultdict(lambda: ([], []))
+        for side, table in enumerate((self._guarded, self._table)):
+            for name, pool in table.balancer.pools.items():
+                for server in servers_of(name, pool):
+                    by_server[server][side].append(name)
+        return sorted({(tuple(old), tuple(new)) for old, new in by_server.values() if old and new})
+
+    def _by_server_host(
+        self, guards: Sequence[_Guarded], entries: Sequence[_Entry]
+    ) -> Iterator[tuple[list[_Guarded], list[_Entry]]]:
+        """Divide guards and routes by the Host that their servers get."""
+
+        def name_of(route: Route) -> str:
+            host = host_name(route.forward_host)
+            return self._guarded.site_of(host).host or host
+
+        by_host: dict[str, list[_Guarded]] = defaultdict(list)
+        for one in guards:
+            by_host[name_of(one.target) or one.guard.host].append(one)
+        with_fixed_host: dict[str, list[_Entry]] = defaultdict(list)
+        by_site: dict[Website, list[_Entry]] = defaultdict(list)
+        for entry in entries:
+            if entry.route.forward_host:
+                with_fixed_host[name_of(entry.route)].append(entry)
+            else:
+                by_site[self._table.site_of(entry.host)].append(entry)
+
+        for host, own in by_host.items():
+            site = self._table.site_of(host)
+            sites = {site, self._table.site_of("")} if self._table.leaves_requests(site) else {site}
+            chosen = [entry._replace(host=host) for one in sites for entry in by_site[one]]
+            yield own, with_fixed_host[host] + chosen
+
+    def _tcp_way(self, listener: Listener, guards: Sequence[_Guarded]) -> Iterator[Way]:
+        """A client of a TCP listener chooses the whole request, also its Host."""
+        own = Route(access=AccessPolicy(self._table.access, listener.requires_client_certificate))
+        lifted = [(lacking(own, one.route), one) for one in guards]
+        kinds, first = max(lifted, key=lambda pair: (bool(pair[0] - {"deny"}), bool(pair[0])))
+        if kinds and not self._labels[listener.address]:
+            self._labels[listener.address].add(first.guard.label)
+            path = server_paths(first.target, first.paths)
+            sample = Sample(first.guard.host, listener, (path and common_path(path[-1:])) or "/")
+            pools = listener.pool, first.target.pools
+            yield Way("tcp", self._table, sample, None, first.guard, kinds, *pools)
+
+    def _ways_in(self, guards: Sequence[_Guarded], entries: Sequence[_Entry]) -> Iterator[Way]:
+        hosts = {one.guard.host for one in guards} | {entry.host for entry in entries}
+        routes = *(one.target for one in guards), *(entry.route for entry in entries)
+        if self._skips_intended and len(hosts) == 1 and not any(map(changes_paths, routes)):
+            return  # each path has one request, which is a matter of the routes' order
+
+        alike: dict[tuple[Paths, Demands, tuple[str, ...]], list[_Entry]] = defaultdict(list)
+        for entry in entries:
+            declared = self._table.section(entry.route).may_bypass if self._skips_intended else ()
+            for paths in server_paths(entry.route, Paths.of(entry.route)):
+                alike[paths, Demands.of_policy(entry.route.access), declared].append(entry)
+        index = PathIndex((key[0], (key, same)) for key, same in alike.items())
+
+        for group in self._groups(guards):
+            label, refuses_all = group.members[0].guard.label, group.members[0].route.refuses_all
+            for (paths, demands, declared), same in index.overlapping(group.paths):
+                if not same or label in declared:
+                    continue
+                if not refuses_all and not any(map(demands.lacks, group.demands)):
+                    continue
+                for entry in same:
+                    found = self._labels[id(entry.route)]
+                    if label not in found and (way := self._way(group, entry, paths)):
+                        found.add(label)
+                        yield way
+                same[:] = [one for one in same if len(self._labels[id(one.route)]) < WAYS_MAX]
+
+    def _groups(self, guards: Iterable[_Guarded]) -> Iterable[_Group]:
+        groups: dict[Hashable, _Group] = {}
+        for one in guards:
+            route = one.route
+            for paths in server_paths(one.target, one.paths):
+                key = paths, one.guard.label, route.methods, route.conditions, route.refuses_all
+                group = groups.setdefault(key, _Group(paths))
+                group.members.append(one)
+                group.sites.add(self._guarded.site_of(one.guard.host))
+                group.demands.add(Demands.of_policy(route.access))
+        return groups.values()
+
+    def _way(self, group: _Group, entry: _Entry, paths: Paths) -> Way | None:
+        """Return a way of one route, whose servers get these paths, around any guard of a group."""
+        table, route, first = self._table, entry.route, group.members[0]
+        ignored: set[Kind] = set()
+        if self._skips_intended:
+            widest = server_paths(route, Paths.of(route))[0]
+            # With equal paths, only a condition tells an exception from a weaker copy of the guard.
+            is_variant = route.conditional and not any(map(changes_paths, (route, first.target)))
+            if (
+                table.site_of(entry.host) in group.sites
+                and is_exception(route, first.route, widest, group.paths)
+                and (is_variant or not widest.includes(group.paths))
+            ):
+                return None
+            ignored = waived(table.section(route), widest, first.guard.label, group.paths)
+
+        for listener in table.listeners:
+            if not {route.listener, first.route.listener} <= {"", listener.name}:
+                continue
+            sample = self._sample(group, entry, paths, listener)
+            if sample is None or not (outcome := table.outcome_of(sample)).server_path:
+                continue
+            if self._skips_intended and self._is_singled_out(entry, outcome):
+                ignored.add("respond")
+            key = outcome.server_path, sample.method, listener, outcome.demands, frozenset(ignored)
+            if key not in group.lifted:
+                group.lifted[key] = self._first_lifted(group, sample, outcome, ignored)
+            if result := group.lifted[key]:
+                guarded, lifted = result
+                kind, pools = self._kind(entry, guarded), (entry.pool, guarded.target.pools)
+                return Way(kind, table, sample, route, guarded.guard, lifted, *pools)
+        return None
+
+    def _is_singled_out(self, entry: _Entry, outcome: RequestOutcome) -> bool:
+        """Return whether a request has a guard for its very paths, as /admin may have on one host.
+
+        A 4xx response for these paths on another host then closes the way around that guard.
+        """
+        site = self._table.site_of(entry.host)
+        return any(
+            lacking(Route(), guard) - {"deny"}
+            and HostGuard.of(self._table, site, guard).label != ALL_PATHS
+            for guard in outcome.guards
+        )
+
+    def _kind(self, entry: _Entry, guarded: _Guarded) -> Literal["order", "host", "rewrite"]:
+        if self._guarded.site_of(entry.host) is not self._guarded.site_of(guarded.guard.host):
+            return "host"
+        return "rewrite" if changes_paths(entry.route) or changes_paths(guarded.target) else "order"
+
+    def _sample(
+        self, group: _Group, entry: _Entry, paths: Paths, listener: Listener
+    ) -> Sample | None:
+        """Return a request that takes a route, and has a guarded path when it reaches the servers."""
+        route = entry.route
+        sets = [group.paths, paths]
+        if changes_paths(route):
+            wanted = common_path(sets)
+            path = wanted and client_path(route, Paths.of(route), wanted)
+            if not path:
+                return None
+            sets = [Paths.written(path)]
+        return find_sample(
+            Sample(entry.host, listener),
+            sets,
+            [route, group.members[0].route],
+            lambda sample: self._table.other_route(sample, route),
+        )
+
+    def _first_lifted(
+        self, group: _Group, sample: Sample, outcome: RequestOutcome, ignored: set[Kind]
+    ) -> tuple[_Guarded, set[Kind]] | None:
+        """Return a guard whose own host refuses a client for the path that a request delivers."""
+        listener = self._guarded.listener_like(sample.listener)
+        only_denied = None
+        for one in group.members if listener else ():
+            path = client_path(one.target, one.paths, normal_path(outcome.server_path))
+            start = Sample(one.guard.host, listener or sample.listener)
+            own = path and find_sample(start, [Paths.written(path)], [one.route])
+            if not own:
+                continue
+            expected = self._guarded.outcome_of(own._replace(method=sample.method))
+            if any(guard is one.route for guard in expected.guards):
+                lifted = outcome.lifts(expected, self._table.access) - ignored
+                if lifted - {"deny"}:
+                    return one, lifted
+                only_denied = only_denied or ((one, lifted) if lifted else None)
+        return only_denied
+
+
+def _guarded_paths(table: RouteTable) -> Iterator[_Guarded]:
+    """Yield what each guard keeps from servers. A 4xx response keeps it from the next route's."""
+    implicit = set(map(id, implicit_guards(table.routes)))
+    for site in table.sites:
+        for route in filter(table.is_guard, site.routes):
+            for like in (route, below(route)) if id(route) in implicit else (route,):
+                routes = (
+                    [route] if like is route and route.pools else table.matching(like, site.host)
+                )
+                target = next((one for one in routes if not one.refuses_all), None)
+                # Below a guard's own path, there may be another application that it wasn't meant for.
+                if target is None or set(target.pools).isdisjoint(route.pools or target.pools):
+                    continue
+                if not _is_optional(table, site, like, target):
+                    yield _Guarded(HostGuard.of(table, site, route), route, Paths.of(like), target)
+
+
+def _is_optional(table: RouteTable, site: Website, guard: Route, target: Route) -> bool:
+    """Return whether a guard that depends on headers isn't there to keep anybody from its servers.
+
+    Either clients reach them with other headers, as a crawler can. Or the route only lets some of
+    them past a fixed response, such as a maintenance page.
+    """
+    if not depends_on_fields(guard):
+        return False
+    conditions = tuple(one for one in guard.conditions if one.source == "listener")
+    other = table.route_for(replace(guard, conditions=conditions), site.host)
+    if other is None or other.refuses_all:
+        return False
+    return not other.pools or not set(other.pools).isdisjoint(target.pools)
+
+
+def _entries(table: RouteTable) -> Iterator[_Entry]:
+    for site in table.sites:
+        for route in site.routes:
+            yield from (_Entry(site.host, route, pool) for pool in route.destinations)

@@ -1,0 +1,200 @@
+"""Reports each way around a guard as an error, with a request that takes it.
+
+config/requests/ finds the ways. One that avoids only a `deny` list is a note: see guard_notes.py.
+"""
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain, islice
+from pathlib import PurePath
+from typing import NamedTuple
+
+from gslb.common.text import some_names
+from gslb.config.compile.plan import compile_plan
+from gslb.config.files.source import Source, all_route_lists
+from gslb.config.files.yaml_reader import PROBLEMS_MAX, Document
+from gslb.config.requests.outcome import Demands, Kind
+from gslb.config.requests.servers import WAYS_MAX, server_ways
+from gslb.config.requests.table import RouteTable, route_tables
+from gslb.config.requests.ways_around import Way, earlier_ways, guard_kinds, region_ways
+from gslb.config.requests.wording import describe_kinds
+from gslb.config.schema.cluster import ClusterFile
+from gslb.config.schema.config import Config
+from gslb.config.schema.plugins import KeyPath
+from gslb.config.schema.region import RegionFile
+from gslb.config.schema.service_routes import ImplicitRoute
+from gslb.model import Route
+
+# The version that has introduced `may_bypass`, `virtual_hosts` and `guarded_services`.
+REMEDY_VERSION = "0.5.0"
+_LISTED_MAX = PROBLEMS_MAX * WAYS_MAX  # ways of each kind in a region; no more could be reported
+
+
+def all_ways(config: Config, tables: Mapping[str, RouteTable]) -> Iterator[Way]:
+    """Yield the ways around guards that the configuration doesn't declare as intended."""
+    searches = [search(one) for one in tables.values() for search in (earlier_ways, server_ways)]
+    for ways in (*searches, region_ways(config, tables)):
+        yield from islice((way for way in ways if way.lifted != {"deny"}), _LISTED_MAX)
+
+
+def check_guards(
+    main: Source[ClusterFile], regions: Sequence[Source[RegionFile]], config: Config
+) -> None:
+    """Report the ways around guards, and the balancers that may lack those of their services."""
+    tables = route_tables(config, compile_plan(config))
+    places = _Places(main, regions)
+    by_place: dict[tuple[str, KeyPath], tuple[Document, list[Way]]] = {}
+    for way in all_ways(config, tables):
+        document, path = places.of_way(way)
+        by_place.setdefault((document.file, path), (document, []))[1].append(way)
+
+    for (_, path), (document, ways) in by_place.items():
+        first = ways[0]
+        message, (remedy, needs_new_key) = _message(ways, places), _remedy(ways)
+        if any(map(_was_always_refused, ways)):
+            document.add_at(path, message, remedy)
+        else:
+            version = REMEDY_VERSION if needs_new_key and first.route is not None else ""
+            document.tolerate(path, message, remedy, remedy_version=version)
+
+    for region, kinds_by_service in services_at_other_balancers(config, tables).items():
+        if names := [name for name, kinds in kinds_by_service.items() if kinds != {"deny"}]:
+            _report_other_balancer(places.documents[region], config.regions[region], names)
+
+
+class _Place(NamedTuple):
+    document: Document
+    path: KeyPath
+
+
+class _Places:
+    """Knows where the routes are written."""
+
+    def __init__(self, main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]) -> None:
+        self.documents = {source.region: source.document for source in regions}
+        self._by_section = {
+            id(section): _Place(written.document, written.path_of(index))
+            for written in all_route_lists(main, regions)
+            for index, section in enumerate(written.routes)
+        }
+
+    def of_route(self, table: RouteTable, route: Route) -> _Place:
+        implicit = _Place(self.documents[table.region.name], ("balancer", "pools", route.pool))
+        return self._by_section.get(id(table.section(route)), implicit)
+
+    def of_way(self, way: Way) -> _Place:
+        """Return what has to change: a route, a TCP listener, or a balancer without a guard."""
+        document = self.documents[way.table.region.name]
+        if way.route is None:
+            index = way.table.balancer.listen.index(way.sample.listener)
+            return _Place(document, ("balancer", "listen", index, "tcp"))
+        if way.guard.route is None:
+            return _Place(document, ("balancer",))
+        return self.of_route(way.table, way.route)
+
+
+def _message(ways: Sequence[Way], places: _Places) -> str:
+    """Describe the first of the ways that one route opens, in any regions."""
+    way, guard = ways[0], ways[0].guard
+    regions = some_names({one.table.region.name for one in ways})
+    request = f"{way.sample} through this listener" if way.route is None else way.sample
+    owner = "the balancer"
+    if guard.route is not None:
+        document, path = places.of_route(guard.table, guard.route)
+        line = f"{PurePath(document.file).name}:{document.line(*path)}"
+        owner = f"{guard.host} {guard.route.path_label} ({line})".lstrip()
+    if way.kind == "region":
+        owner += f" in {guard.table.region.name}"
+
+    reached = f"the pool {way.pool}"
+    if way.guarded_pools and way.pool not in way.guarded_pools:
+        reached = f"a server of the pools {way.pool} and {way.guarded_pools[0]}"
+    if way.route is not None and way.route.rewrite is not None:
+        reached += f" as {way.table.outcome_of(way.sample).server_path}"
+    lifted = describe_kinds(way.lifted)
+    return f"in {regions}, {request} reaches {reached} without the {lifted} of {owner}"
+
+
+def _remedy(ways: Sequence[Way]) -> tuple[str, bool]:
+    """Return how to close the ways or to declare them, and whether that needs a new key."""
+    way = ways[0]
+    if way.route is None:
+        return "remove this listener, or let it forward to other servers or another port", False
+    if way.guard.route is None:
+        if "allow" in way.lifted:
+            everybody = '`allow: [0.0.0.0/0, "::/0"]`'
+            return f"add `allow` to this balancer; if it is meant to be open, {everybody}", False
+        return (
+            "require a certificate at this region's listener; if it is meant to be open, write "
+            "`client_certificate: optional` in its routes"
+        ), False
+
+    labels = list(dict.fromkeys(one.guard.label for one in ways))
+    paths = some_names(labels)
+    closing = {
+        "order": f"move the route for {paths} before this one, or give this one the same guard",
+        "host": f"give {paths} the same guard for this host, or respond with 403 there",
+        "rewrite": f"let an earlier route respond with 403 for paths like {way.sample.path}",
+        "region": f"guard {paths} in this region, too",
+    }
+    sentences = [closing[way.kind]]
+    if all(one.kind == "host" for one in ways):
+        sentences.append(
+            f"if the servers tell hosts apart, add `virtual_hosts: true` to the pool {way.pool}"
+        )
+    section = way.table.section(way.route)
+    line = f"may_bypass: {json.dumps([*section.may_bypass, *labels])}"
+    declaration = f"add `{line}` to this route"
+    if isinstance(section, ImplicitRoute):
+        declaration = f"write `routes: [{{pool: {way.pool}, {line}}}]`"
+    return "; ".join([*sentences, f"if it is meant to be open, {declaration}"]), True
+
+
+def _was_always_refused(way: Way) -> bool:
+    """Return whether no version has let a node load this, so that none needs to now.
+
+    It is the plainest way around a login: the same pool, by TCP or for a host without any `auth`.
+    """
+    guard = way.guard.route
+    if "auth" not in way.lifted or not (guard and guard.access.auth and way.pool in guard.pools):
+        return False
+    if way.route is None or way.kind == "region":
+        return way.route is None
+    routes = way.table.of_host(way.sample.host)
+    return way.table.section(way.route).auth is None and not any(one.access.auth for one in routes)
+
+
+# Other balancers
+
+
+def services_at_other_balancers(
+    config: Config, tables: Mapping[str, RouteTable]
+) -> dict[str, dict[str, set[Kind]]]:
+    """Return for each such region the guards of the services that its file doesn't list."""
+    listed = {name: set(region.guarded_services) for name, region in config.regions.items()}
+    found: dict[str, dict[str, set[Kind]]] = {}
+    for name, service in config.services.items():
+        others = [one for one in service.regions if one not in tables and name not in listed[one]]
+        if not others:
+            continue
+        hosts = name, *service.aliases
+        own = (guard_kinds(tables[one], hosts) for one in service.regions if one in tables)
+        kinds = set[Kind](chain(*own))
+        # These apply nowhere if no region has a balancer of gslb.
+        for route in service.http.routes_for(name) if service.http else ():
+            kinds |= Demands.of_policy(route.access).kinds
+            if route.respond and 400 <= route.respond.status < 500 and not route.match.takes_all:
+                kinds.add("respond")
+        for region in others if kinds else ():
+            found.setdefault(region, {})[name] = kinds
+    return found
+
+
+def _report_other_balancer(document: Document, region: RegionFile, names: Sequence[str]) -> None:
+    line = f"guarded_services: {json.dumps([*region.guarded_services, *names])}"
+    document.tolerate(
+        ("region",),
+        f"the guards of {some_names(names)} don't apply here, because the balancer isn't gslb's",
+        f"give that balancer the same guards, and then add `{line}` to this file",
+        remedy_version=REMEDY_VERSION,
+    )
