@@ -50,6 +50,7 @@ from gslb.config.files.deploy_keys import (
 )
 from gslb.config.files.revisions import AUTHOR_MAX
 from gslb.config.files.texts import ConfigTexts, Revision
+from gslb.config.requests.changes import reopened
 from gslb.config.schema.config import Config
 from gslb.control.rollout.bundles.models import BundlePreview
 from gslb.control.rollout.commit import Commit, NodeProgress, Standing, Urgency, next_serial
@@ -305,8 +306,8 @@ def _first_preview(session: RolloutSession, urls: Sequence[str], bundle: bytes) 
 
 def _compare(
     session: RolloutSession, previews: Sequence[BundlePreview], new: Files, key: DeployKey
-) -> Preview:
-    """Combine the previews of the edges with a comparison of the files."""
+) -> tuple[Preview, Files | None]:
+    """Combine the previews of the edges with a comparison of the files, and return the old ones."""
     notes = (note for one in previews for note in from_node(one.new_notes, one.notes))
     # Each edge has its own sample of clients.
     effects = from_node(previews[0].effects, previews[0].changes)
@@ -316,8 +317,8 @@ def _compare(
     try:
         old = files_by_key(session.url(url), view, key, new.texts.directory)
     except GslbError as error:  # this must not stop a rollback
-        return replace(preview, uncompared=f"{error}. Use `gslb plan --against FOLDER`")
-    return preview.with_files(old, new)
+        return replace(preview, uncompared=f"{error}. Use `gslb plan --against FOLDER`"), None
+    return preview.with_files(old, new), old
 
 
 def _show_plan(
@@ -401,7 +402,7 @@ def _commit(
 ) -> str:
     """Show the plan, carry it out, and return the summary of a success."""
     config = new.config
-    change = _compare(session, previews, new, key)
+    change, old = _compare(session, previews, new, key)
     _show_plan(session, manifest, previews, change, _version_findings(session, config, options))
     if options.dry_run:
         return DRY_RUN
@@ -444,7 +445,8 @@ def _commit(
     commit = replace(commit, nodes={**commit.nodes, **unreachable})
     session.result.nodes = commit.nodes
     if not commit.has_succeeded:
-        raise Ended(EXIT_FAILURE, _failure(session, commit) + _new_holds(views, session.views))
+        text = _failure(session, commit) + _reopened(commit, old, new)
+        raise Ended(EXIT_FAILURE, text + _new_holds(views, session.views))
     if commit.affects_regions:
         _require_a_region(views, commit.nodes_in("confirmed"), options, step.version)
     summary = f"All reachable nodes use version {step.version}."
@@ -529,6 +531,13 @@ def _failure(session: RolloutSession, commit: Commit) -> str:
     if findings:
         sentences.append(_advice(findings, step))
     return " ".join(filter(None, sentences)) + errors
+
+
+def _reopened(commit: Commit, old: Files | None, new: Files) -> str:
+    """Return a line about the guards that are gone again, if nodes have tried and undone them."""
+    is_undone = commit.step.nodes and commit.step.action != "confirm"
+    text = reopened(new.config, old.config) if old and is_undone else ""
+    return f"\n{text}." if text else ""
 
 
 def _new_holds(before: Sequence[RolloutOverview], after: Sequence[RolloutOverview]) -> str:

@@ -7,11 +7,17 @@ from pathlib import Path
 from typing import Self
 
 from gslb.common.logs import escape_control
-from gslb.common.remarks import Remark, as_remarks, grouped
+from gslb.common.remarks import Remark, about, as_remarks, grouped
 from gslb.common.text import some_names
 from gslb.config.files.differences import SettingChange, setting_changes
 from gslb.config.files.texts import ConfigTexts, Revision
 from gslb.config.load import load_settings
+from gslb.config.requests.changes import (
+    WEAKER_ACCESS,
+    RequestChange,
+    request_changes,
+    weaker_access,
+)
 from gslb.config.schema.config import Config
 from gslb.errors import ConfigError, GslbError
 from gslb.model.findings import ConfigFinding
@@ -42,6 +48,20 @@ class Files:
         except ValueError, AttributeError, ConfigError:  # the details might quote a secret
             raise GslbError("this command can't load the node's files") from None
 
+    def seen_from(self, directory: Path) -> Config:
+        """Return the configuration as if it were in another folder.
+
+        Otherwise its password files and authorities would differ from those of the same name there.
+        """
+        has_files = any(
+            any(listener.client_ca for listener in balancer.listen)
+            or any(route.auth and route.auth.basic for route in balancer.routes)
+            for balancer in self.config.balancers.values()
+        )
+        if directory == self.texts.directory or not has_files:
+            return self.config
+        return load_settings(ConfigTexts(directory, self.texts.contents))
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Preview:
@@ -49,6 +69,7 @@ class Preview:
 
     Attributes:
         effects: What clients will notice, the most important first.
+        requests: Those of the effects that routes and guards have, one by one.
         values: The settings that differ.
         notes: The notes of `gslb check` that are new.
         findings: What needs a confirmation.
@@ -56,6 +77,7 @@ class Preview:
     """
 
     effects: Sequence[Remark] = ()
+    requests: Sequence[RequestChange] = ()
     values: Sequence[SettingChange] = ()
     notes: Sequence[Remark] = ()
     findings: Sequence[ConfigFinding] = ()
@@ -63,8 +85,14 @@ class Preview:
 
     def with_files(self, old: Files, new: Files) -> Self:
         """Add what a comparison of both configurations shows. All three commands call this."""
-        values = setting_changes(old.texts.contents, new.texts.contents)
-        return replace(self, values=values)
+        requests = request_changes(old.seen_from(new.texts.directory), new.config)
+        return replace(
+            self,
+            effects=[*_request_effects(requests), *self.effects],
+            requests=requests,
+            values=setting_changes(old.texts.contents, new.texts.contents),
+            findings=[*weaker_access(requests), *self.findings],
+        )
 
     def with_keys(self, keys: Iterable[str]) -> Self:
         """Add the changed keys that only a node has found, such as those of secrets in files."""
@@ -92,6 +120,19 @@ class Preview:
 def from_node(remarks: Sequence[Remark] | None, lines: Sequence[str]) -> list[Remark]:
     """Return the remarks in a node's preview. Before 0.5.0, nodes sent only finished lines."""
     return as_remarks(lines if remarks is None else remarks)
+
+
+def _request_effects(changes: Iterable[RequestChange]) -> Iterator[Remark]:
+    """Yield first what admits further clients. The paths of a host with the same change share a line."""
+    alike: dict[RequestChange, list[str]] = {}
+    for change in sorted(changes, key=lambda one: not one.finding):
+        key = replace(change, requests="", finding=change.finding and WEAKER_ACCESS)
+        alike.setdefault(key, []).append(change.requests)
+    for change, requests in alike.items():
+        where = f"in {some_names(change.regions)}" if change.regions else ""
+        subject = " ".join(filter(None, (some_names({*requests} - {""}), where)))
+        text = f"{subject or 'all requests'}: {change.before} -> {change.after}"
+        yield from about(change.hosts, f"{text} ({change.finding})" if change.finding else text)
 
 
 def _prefixes(key: str) -> list[str]:

@@ -21,6 +21,7 @@ from gslb.common import json_documents
 from gslb.config.files.bundle import Manifest, serialized, sign
 from gslb.config.files.deploy_keys import DeployKey
 from gslb.config.files.differences import SettingChange
+from gslb.config.requests.changes import RequestChange
 from gslb.control.rollout.bundles.models import BundlePreview
 from gslb.control.rollout.commit import (
     SILENT_S,
@@ -61,6 +62,7 @@ class ApplyResult:
         values: The settings that differ, with their old and new values.
         uncompared: Why the files weren't compared; "" if they were.
         changes: What changes for clients.
+        requests: What changes for the requests of each host and path.
         notes: The notes of `gslb check` that are new.
         findings: What the plan needs a confirmation for.
         nodes: The last state of each node.
@@ -75,6 +77,7 @@ class ApplyResult:
     values: Sequence[SettingChange] = ()
     uncompared: str = ""
     changes: Sequence[str] = ()
+    requests: Sequence[RequestChange] = ()
     notes: Sequence[str] = ()
     findings: Sequence[ConfigFinding] = ()
     nodes: Mapping[str, NodeProgress] = field(default_factory=dict)
@@ -123,6 +126,7 @@ class RolloutSession:
         result.values = list(dict.fromkeys([*result.values, *preview.values]))
         result.uncompared = result.uncompared or preview.uncompared
         result.changes = list(dict.fromkeys([*result.changes, *map(str, preview.effects)]))
+        result.requests = list(dict.fromkeys([*result.requests, *preview.requests]))
         result.notes = list(map(str, preview.notes))
 
     def finish(self, code: int, summary: str) -> int:

@@ -44,13 +44,14 @@ from gslb.config.files.revisions import (
 )
 from gslb.config.files.texts import ConfigTexts, Revision
 from gslb.config.load import load
+from gslb.config.requests.changes import reopened
 from gslb.config.schema.config import Config
 from gslb.control.cluster.members import DISCOVERY_S, Members
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.plans.component import Plans
 from gslb.control.rollout import judgement, transitions
-from gslb.control.rollout.client_precheck import client_findings
+from gslb.control.rollout.client_precheck import access_findings, client_findings
 from gslb.control.rollout.client_watch import ClientWatch
 from gslb.control.rollout.judgement import ISOLATED, QUIET_S
 from gslb.control.rollout.models import (
@@ -152,6 +153,8 @@ class Rollout(Component):
         self._unusable: LoadedRevision | None = None  # the confirmed one, if it can't be used
         self._refusal: str | None = None  # why the node can't use that, or can't read its secrets
         self._newest_since = self._started_at
+        # What the last undo of a trial has opened again; None while that is being worked out.
+        self._reopened: str | None = ""
 
         self._reload_counts = {"ok": 0, "refused": 0}
         # The reload that is queued, but hasn't begun to read the files yet.
@@ -441,7 +444,9 @@ class Rollout(Component):
             findings = credentials.credential_findings(
                 self.plans.config, config, self._context.region
             )
-            if not manifest.is_rollback:  # an emergency must not wait for probes and questions
+            if manifest.is_rollback:  # an emergency must not wait for probes and other questions
+                findings += await access_findings(self.plans, config)
+            else:
                 findings += await client_findings(self.plans, config)
                 findings += await self._precheck.findings(config)
         except ConfigError as error:
@@ -517,9 +522,8 @@ class Rollout(Component):
     @property
     def _is_activating(self) -> bool:
         wanted = LoadedRevision.of(self.plans.revisions)
-        return wanted not in {self.plans.loaded, self._unusable} or bool(
-            self.plans.revisions.restart
-        )
+        is_switching = wanted not in {self.plans.loaded, self._unusable} or self._reopened is None
+        return is_switching or bool(self.plans.revisions.restart)
 
     async def _activate(self, *, is_reload: bool = False) -> None:
         """Switch to the active revision, if the node doesn't use it. Raises ConfigError."""
@@ -556,12 +560,32 @@ class Rollout(Component):
         if plans.must_restart_for(config):
             revisions = replace(revisions, restart="due")
         self.update(revisions)
-        if is_new or is_reload or config != plans.config:
+        if is_new and candidate is None:
+            await self._undo(config, wanted)
+        elif is_new or is_reload or config != plans.config:
+            self._reopened = ""
             author = candidate.author if candidate else ""
-            await plans.apply(config, wanted, author, is_rollback=is_new and candidate is None)
+            await plans.apply(config, wanted, author, is_rollback=False)
         else:
             plans.set_loaded(wanted)
         self._members.own_changed.send()
+
+    async def _undo(self, config: Config, wanted: LoadedRevision) -> None:
+        """Return to the confirmed revision. Nobody can be asked, so say afterwards what that opens."""
+        tried, self._reopened = self.plans.config, None
+        try:
+            await self.plans.apply(config, wanted, "", is_rollback=True)
+            self._reopened = await self.plans.in_thread(lambda: reopened(tried, config))
+        finally:
+            self._reopened = self._reopened or ""
+        if self._reopened:
+            self._emit("reopened", self._reopened, level=logging.WARNING)
+
+    @property
+    def _refused(self) -> str:
+        """Why the node doesn't use the newest configuration, or "" if it does."""
+        reason = self._refusal or self.plans.revisions.declined.reason
+        return f"{reason}. {self._reopened}" if reason and self._reopened else reason
 
     def _record_failed_activation(
         self, candidate: CandidateRevision | None, wanted: LoadedRevision, error: ConfigError
@@ -766,8 +790,11 @@ class Rollout(Component):
         target = self.rollback_target()
         config = self._configs.get(target.version) or (await self.plans.read(target))[0]
         self.check_addresses(config)
-        findings = credentials.credential_findings(self.plans.config, config, self._context.region)
-        if target != self.plans.revisions.confirmed and (listed := unaccepted(findings, accepted)):
+        findings = await access_findings(self.plans, config)
+        if target != self.plans.revisions.confirmed:
+            region = self._context.region
+            findings += credentials.credential_findings(self.plans.config, config, region)
+        if listed := unaccepted(findings, accepted):
             text = "; ".join(finding.text for finding in listed)
             option = accept_option(listed, accepted)
             raise self._error(text, f"if it is intended, run `gslb rollback {option}`")
@@ -838,7 +865,7 @@ class Rollout(Component):
             highest=revisions.highest,
             source="bundles" if self.uses_bundles else "files",
             declined=revisions.declined.version,
-            refused=self._refusal or revisions.declined.reason,
+            refused=self._refused,
             activating=self._is_activating,
             needs_restart=tuple(self.plans.needs_restart[:NAMES_MAX]),
             keys=tuple(key[:KEY_PREFIX] for key in self.plans.deploy_keys),
@@ -853,7 +880,7 @@ class Rollout(Component):
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         revisions = self.plans.revisions
-        refused = self._refusal or revisions.declined.reason
+        refused = self._refused
         is_stuck = revisions.declined.version == revisions.newest.version
         is_late = snapshot.now - self._newest_since > CATCH_UP_MAX_S
         outdated = self.outdated(is_change=False)
