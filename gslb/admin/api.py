@@ -74,7 +74,15 @@ PREFLIGHT_PROBES_PATH = "/preflight/probes"
 APPLY_PATHS = frozenset({"/rollout", PROBES_PATH, BUNDLE_PATH})
 # Like dry runs, these routes may take a second, so each identity runs one at a time.
 EXPENSIVE = frozenset(
-    {"/drain-cost", "/clients", CONFIG, PROBES_PATH, PREFLIGHT_PATH, PREFLIGHT_PROBES_PATH}
+    {
+        "/drain-cost",
+        "/clients",
+        "/explain-request",
+        CONFIG,
+        PROBES_PATH,
+        PREFLIGHT_PATH,
+        PREFLIGHT_PROBES_PATH,
+    }
 )
 
 BODY_MAX_BYTES = 4096

@@ -128,8 +128,8 @@ def request_json(node: AdminUrl, path: str, **options: Any) -> JsonObject:
     Args:
         node: The node's admin URL. An `AccessUrl` brings its token and fingerprint.
         path: The path, without the `/v1` prefix.
-        **options: The keyword arguments of `_request`: `method`, `body`, `token`, `timeout_s`, and
-            query parameters.
+        **options: The keyword arguments of `_request`: `method`, `body`, `token`, `timeout_s`,
+            `fields`, and query parameters.
 
     Raises:
         NodeUnreachable: If no response arrives.
@@ -151,6 +151,7 @@ def _request(
     token: str | None = None,
     fingerprint: str = "",
     timeout_s: float = TIMEOUT_S,
+    fields: Mapping[str, str] | None = None,
     **query: str,
 ) -> JsonObject:
     """Send one request. The result and the errors are as for `request_json`.
@@ -163,6 +164,7 @@ def _request(
         token: Defaults to the environment variable GSLB_ADMIN_TOKEN.
         fingerprint: That of the node's certificate, which then needs no authority.
         timeout_s: How long to wait for the response once connected.
+        fields: Further header fields.
         **query: The query parameters.
     """
     is_unix = node.startswith(UNIX)
@@ -174,7 +176,9 @@ def _request(
     if query:
         target += "?" + urllib.parse.urlencode(query)
     token = token or token_from_environment()
-    send = partial(_exchange, method=method, target=target, body=body, url=node + path)
+    send = partial(
+        _exchange, method=method, target=target, fields=fields or {}, body=body, url=node + path
+    )
 
     secure = address.scheme == "https"
     connected = False
@@ -249,12 +253,14 @@ def _exchange(
     *,
     method: str,
     target: str,
+    fields: Mapping[str, str],
     body: Mapping[str, object] | bytes | None,
     url: str,
 ) -> tuple[HTTPResponse, JsonObject]:
     """Send a request, and read its response. `url` is for messages."""
+    headers = {**headers, **fields}
     if isinstance(body, Mapping):
-        headers = headers | {"Content-Type": "application/json"}
+        headers |= {"Content-Type": "application/json"}
         body = json.dumps(body).encode()
     connection.sock.settimeout(timeout_s)
     connection.request(method, target, body, headers)

@@ -122,6 +122,17 @@ class ExplainQuery(QueryModel):
     ] = ""
 
 
+class ExplainRequestQuery(QueryModel):
+    """The parameters of `GET /explain-request`. The headers are in a field: see HEADERS_FIELD."""
+
+    url: Annotated[str, MinLen(1), doc("the URL, as `https://www.example.com/admin`")]
+    client: Annotated[Name, doc("the client's address, prefix or country")]
+    http_method: Annotated[Name, doc("the method of the request")] = "GET"
+    without: Annotated[
+        str, MaxLen(NAME_MAX_CHARACTERS), doc("a region that is assumed to be down")
+    ] = ""
+
+
 class DrainCostQuery(QueryModel):
     """The parameters of `GET /drain-cost`."""
 

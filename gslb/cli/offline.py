@@ -4,6 +4,7 @@ import time
 from pathlib import Path
 
 from gslb.admin.explanation import Explanation
+from gslb.admin.request_explanation import UrlRequest
 from gslb.cli.cluster import current_texts
 from gslb.cli.layout import echo
 from gslb.config.compile.plan import compile_plan
@@ -11,6 +12,7 @@ from gslb.config.load import load_settings
 from gslb.config.schema.config import Config
 from gslb.control.status.country_lookup import look_up
 from gslb.control.status.explain import ExplainInput
+from gslb.control.status.explain_request import RequestExplainer
 from gslb.errors import GeoError
 from gslb.model import Status, World
 from gslb.steering.geo.database import AsnDatabase, Database
@@ -24,9 +26,10 @@ def open_databases(config: Config) -> tuple[Database | None, AsnDatabase | None]
     return locations, asn
 
 
-def explain_offline(directory: Path, name: str, client_text: str) -> Explanation:
-    """Explain an answer without knowing health or overrides. Raises `GslbError`."""
-    config = load_settings(current_texts(directory))
+def explain_offline(directory: Path, subject: str | UrlRequest, client_text: str) -> Explanation:
+    """Explain a name or a request without knowing health or overrides. Raises `GslbError`."""
+    texts = current_texts(directory)
+    config = load_settings(texts)
     edge = next(iter(config.edges), None)  # the edge that `gslb explain` queries first
     plan = compile_plan(config, edge=edge)
     try:
@@ -37,4 +40,8 @@ def explain_offline(directory: Path, name: str, client_text: str) -> Explanation
         asn = None
     locator = Locator(database, plan.services, plan.corrections, asn)
     inputs = ExplainInput(World(plan, Status()), locator, offline=True)
-    return look_up(inputs, name, client_text, {}, time.time())
+    if isinstance(subject, str):
+        return look_up(inputs, subject, client_text, {}, time.time())
+    steering = look_up(inputs, subject.name, client_text, {}, time.time())
+    explainer = RequestExplainer(config, plan, lambda: texts.contents)
+    return explainer.explain(steering, subject, is_operator=True)

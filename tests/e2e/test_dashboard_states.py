@@ -199,6 +199,27 @@ async def test_a_country_gets_the_shares_of_the_map_and_of_the_command(cluster, 
     await page.shows("did you mean Japan")
 
 
+async def test_the_lookup_follows_a_url(page):
+    await page.show(f"service/{WWW}/81.2.69.142")
+    await page.enter("URL", f"http://{WWW}/<b>a</b>?c=%2F")
+    await page.shows(
+        r"(?s)eu-west sends it to the pool web\..*Route.*eu-west\.yaml:\d+.*gets /<b>a</b>\?c=%2F"
+    )
+    await page.enter("IP address or country", "UK")
+    await page.shows(r"(?s)eu-west sends it to the pool web\..*Clients in United Kingdom get")
+    await page.assert_accessible("a URL")
+    await page.assert_fits(DESK, "a URL")
+    await page.enter("URL", f"ftp://{WWW}/")
+    await page.shows("the URL is invalid")
+
+    await page.browser.call("Emulation.setFocusEmulationEnabled", enabled=True)
+    await page.browser.look("document.querySelector('.search').focus()")
+    await page.browser.call("Input.insertText", text=f"http://{WWW}/a")
+    await page.browser.call("Input.dispatchKeyEvent", type="keyDown", key="Enter")
+    await page.shows(r"The balancer of \S+ isn't gslb's|sends it to the pool")
+    assert await page.value("URL") == f"http://{WWW}/a"
+
+
 async def test_the_search_waits_for_the_whole_name(page):
     async def search(text):
         await page.browser.look("document.querySelector('.search').focus()")

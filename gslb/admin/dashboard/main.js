@@ -57,8 +57,17 @@ const unknownView = (name) => ({
 
 const viewOf = (name) => (Object.hasOwn(VIEWS, name) ? VIEWS[name] : unknownView(name));
 
-// The search field finds a country, a region or a service. Any other text, such as an IP address,
-// is looked up as a client. The key "/" focuses it.
+// The route that looks up a URL, or else a client such as an IP address.
+function lookupRoute(text) {
+  const encoded = encodeURIComponent(text);
+  if (!text.includes("://")) return `service/${state.service}/${encoded}`;
+  const host = URL.parse(text)?.hostname;
+  const service = state.services.find(({ name }) => name === host)?.name ?? state.service;
+  return `service/${service}///${encoded}`;
+}
+
+// The search field finds a country, a region or a service. Any other text is looked up. The key "/"
+// focuses it.
 function searchField() {
   const routes = new Map();
   const suggestions = h("datalist", { id: "suggestions" });
@@ -78,13 +87,12 @@ function searchField() {
     type: "search",
     list: "suggestions",
     placeholder: "Name or IP  /",
-    "aria-label": "Search for a country, region, service or IP address",
+    "aria-label": "Search for a country, region, service, IP address or URL",
     onfocus: fillSuggestions,
     onkeydown: (event) => {
       const text = field.value.trim();
       if (event.key !== "Enter" || !text) return;
-      const lookup = `service/${state.service}/${encodeURIComponent(text)}`;
-      open(routes.get(text) ?? routes.get(text.toLowerCase()) ?? lookup);
+      open(routes.get(text) ?? routes.get(text.toLowerCase()) ?? lookupRoute(text));
     },
     // Only for a chosen suggestion: who has typed "region-1" may be about to add a 2.
     oninput: ({ inputType = "insertReplacementText" }) => {

@@ -34,6 +34,8 @@ const DIAGRAM_COUNTRIES = 13;
 const DIAGRAM_REGIONS = 10;
 const TRACE_ROWS = 5;
 const ADDRESS_MAX = 64; // characters; an IPv6 prefix has at most 49
+const URL_MAX = 2000;
+const BODY_SHOWN = 200;
 
 function mergeCountries(group) {
   const total = sum(group.map((country) => country.share));
@@ -157,7 +159,56 @@ function countryResult({ name, measured, shares }, lookUp) {
   ];
 }
 
-// Shows a response of /explain, as `gslb explain` does.
+const GUARD_OWNERS = {
+  balancer: () => "of the balancer",
+  listener: () => "of the listener",
+  service: () => "of the service",
+  route: () => "of the route",
+  path_above: (path) => `of ${path}, which lies above`,
+  other_spelling: (path) => `of ${path}, as which a server may read it`,
+};
+
+// The steps of a request, each with a label, a text and perhaps the setting that causes it.
+function requestSteps(request) {
+  const { listener, route, guards, pools, mirror, server_target, server_host, body } = request;
+  const guardText = ({ verdict, text, owner, path }) =>
+    `${verdict}: ${text} (${GUARD_OWNERS[owner](path)})`;
+  const change = ({ action, name, value, only_on_success }) =>
+    `${action} ${name}${value && `: ${value}`}${only_on_success ? " (on success)" : ""}`;
+  const weights = Object.entries(pools);
+  const total = sum(Object.values(pools));
+  const pool = ([name, weight]) =>
+    weights.length > 1 ? `${name} ${wholePercent(weight / total)}` : name;
+  return [
+    ["Listener", listener?.text, listener],
+    ["Route", route?.text, route],
+    ...guards.map((guard) => ["Guard", guardText(guard), guard]),
+    ["Guard", server_target && !guards.length && "none"],
+    ["Server", server_target && `gets ${server_target} with the Host ${server_host}`],
+    ...request.request_headers.map((header) => ["Request", change(header)]),
+    ["Pool", weights.map(pool).join(", ")],
+    ["Mirror", mirror],
+    ...request.response_headers.map((header) => ["Response", change(header)]),
+    ["Body", body.slice(0, BODY_SHOWN)],
+  ].filter(([, text]) => text);
+}
+
+// Says what the client's region does with the request for a URL.
+function requestResult(request) {
+  const columns = [
+    ["Step", ([label]) => label],
+    ["Result", ([, text]) => text, "text"],
+    ["Line", ([, , setting]) => (setting?.file ? `${setting.file}:${setting.line}` : ""), "wrap"],
+  ];
+  const steps = requestSteps(request);
+  return [
+    h("p.result", {}, request.summary),
+    steps.length > 0 && table("The steps of the request", columns, steps),
+    request.notes.map((text) => h("p.sentence", {}, text)),
+  ];
+}
+
+// Shows a response of /explain or /explain-request, as `gslb explain` does.
 function trace(explanation, lookUp) {
   const { answers, location, client, country, reason } = explanation;
   const answer = answers.A.regions.length ? answers.A : answers.AAAA;
@@ -182,6 +233,7 @@ function trace(explanation, lookUp) {
   ];
   return [
     caveats.filter(Boolean).map((text) => notice("unknown", text)),
+    explanation.request && requestResult(explanation.request),
     country && countryResult(country, lookUp),
     h(
       country ? "p.result.example" : "p.result",
@@ -195,18 +247,23 @@ function trace(explanation, lookUp) {
   ];
 }
 
-// Returns the response of /explain as `explanation`, or else why there is none as `refusal`.
+const isUrl = (name) => name.includes("/");
+
+// Returns the `explanation` for a name or a URL, or else why there is none as `refusal`.
 async function fetchExplanation(name, client, without) {
   if (!client) return { refusal: "No client is known. Enter an IP address." };
+  const [path, subject] = isUrl(name)
+    ? ["/explain-request", { url: name }]
+    : ["/explain", { name }];
   try {
-    return { explanation: await get("/explain", { name, client, ...(without && { without }) }) };
+    return { explanation: await get(path, { ...subject, client, ...(without && { without }) }) };
   } catch (error) {
     if (!(error instanceof ApiError) || isUnauthorized(error)) throw error;
     return { refusal: error.message };
   }
 }
 
-function addressForm(address, onSubmit) {
+function lookupForm(address, name, onSubmit) {
   const field = h("input.field", {
     name: "address",
     value: address,
@@ -216,24 +273,35 @@ function addressForm(address, onSubmit) {
     autocomplete: "off",
     spellcheck: "false",
   });
+  const urlField = h("input.field", {
+    name: "url",
+    value: name,
+    maxlength: URL_MAX,
+    placeholder: "URL (optional)",
+    "aria-label": "URL",
+    autocomplete: "off",
+    spellcheck: "false",
+  });
   const submit = (event) => {
     event.preventDefault();
     // Not `field`: after a refresh, the form may hold the field of another render.
-    onSubmit(event.target.elements.address.value.trim());
+    const { elements } = event.target;
+    onSubmit(elements.address.value.trim(), elements.url.value.trim());
   };
-  return h("form.sentence.actions", { onsubmit: submit }, field, h("button.button", {}, "Look up"));
+  const button = h("button.button", {}, "Look up");
+  return h("form.sentence.actions", { onsubmit: submit }, field, urlField, button);
 }
 
 // `client` is a country, an IP address or a prefix; "" is the country with the most clients.
-// `downRegion` is a region that is assumed to be down, and `claimedName` a name to look up, or "".
-async function lookupSection(service, client, downRegion, claimedName) {
+// `downRegion` is a region that is assumed to be down, and `subject` a name or a URL to look up, or "".
+async function lookupSection(service, client, downRegion, subject) {
   const knownCountries = countries(service.name).filter((country) => country.code);
   const { explanation, refusal } = await fetchExplanation(
-    claimedName || service.name,
+    subject || service.name,
     client || knownCountries[0]?.code,
     downRegion,
   );
-  const selectClient = (value) => select("service", service.name, value, downRegion, claimedName);
+  const selectClient = (value) => select("service", service.name, value, downRegion, subject);
   const result = explanation
     ? trace(explanation, selectClient)
     : h("p.refused", {}, icon("ticket"), ` ${refusal}`);
@@ -249,9 +317,12 @@ async function lookupSection(service, client, downRegion, claimedName) {
   ];
   return section(
     "explain",
-    claimedName ? `Client lookup for ${claimedName}` : "Client lookup",
+    subject && !isUrl(subject) ? `Client lookup for ${subject}` : "Client lookup",
     null,
-    addressForm(client === code ? "" : client, selectClient),
+    // An empty address leaves the country that is chosen below it.
+    lookupForm(client === code ? "" : client, subject, (address, name) =>
+      select("service", service.name, address || (client === code ? code : ""), downRegion, name),
+    ),
     h(
       "p.sentence",
       {},
@@ -259,7 +330,7 @@ async function lookupSection(service, client, downRegion, claimedName) {
       dropdown("Country", countryOptions, code, selectClient),
       " if ",
       dropdown("Region that is assumed to be down", failureOptions, downRegion, (region) =>
-        select("service", service.name, client, region, claimedName),
+        select("service", service.name, client, region, subject),
       ),
     ),
     h("div.trace", {}, result),
@@ -335,9 +406,9 @@ const affects = (problem, service) =>
   (problem.rule === "service_down" && !problem.subject.region) ||
   service.regions.some((region) => isInRegion(problem, region));
 
-// #service/NAME/CLIENT/DOWN_REGION/CLAIMED_NAME
+// #service/NAME/CLIENT/DOWN_REGION/NAME_OR_URL
 async function render(...segments) {
-  const [requestedName = "", client = "", downRegion = "", claimedName = ""] =
+  const [requestedName = "", client = "", downRegion = "", subject = ""] =
     segments.map(decodeURIComponent);
   const wanted = requestedName || state.service || state.services[0]?.name;
   if (!wanted) return [h("h1", {}, "Services"), h("p.empty", {}, "No service is configured.")];
@@ -354,7 +425,7 @@ async function render(...segments) {
   await loadClients(service.name);
   const distribution = distributionSection(service);
   const traffic = regionSection(service);
-  const lookup = await lookupSection(service, client, downRegion, claimedName);
+  const lookup = await lookupSection(service, client, downRegion, subject);
   const claims = service.takes_claims && (await claimSection(service, client));
   const problems = state.cluster.problems.filter((problem) => affects(problem, service));
   return [

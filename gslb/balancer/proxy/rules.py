@@ -34,7 +34,7 @@ from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.streams import admit_stream, notice_event_stream
 from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.actions import compile_actions
-from gslb.balancer.routing.cors import Cors, announced_request
+from gslb.balancer.routing.cors import Cors, announced_request, choose_for_cors
 from gslb.balancer.routing.fixed_response import FixedResponse
 from gslb.balancer.routing.location import (
     LocationRewrite,
@@ -148,7 +148,7 @@ class Rules:
         self._router = Router(balancer.routes, routes)
         self._choose: Callable[[HttpExchange], CompiledRoute | None] = self._router.choose
         if any(route.cors for route in routes):
-            self._choose = partial(_choose_for_cors, self._router)
+            self._choose = partial(choose_for_cors, self._router)
         self._failover.routes_compiled(self._router)
         foreign = self._foreign_route(balancer, secrets)
         self._find = self._failover.foreign_hosts.before(self._router.find, foreign)
@@ -380,13 +380,6 @@ def _has_slots(pools: Iterable[ProxyPool]) -> bool:
 
 def _has_sessions(pools: Iterable[ProxyPool]) -> bool:
     return any(pool.stickiness is not None for pool in pools)
-
-
-def _choose_for_cors(router: Router[CompiledRoute], exchange: HttpExchange) -> CompiledRoute | None:
-    """Choose a route. A preflight gets that of the request which it announces, if that has `cors`."""
-    announced = announced_request(exchange)
-    route = None if announced is None else router.choose(announced)
-    return route if route is not None and route.cors else router.choose(exchange)
 
 
 # The other steps of a request, in their order

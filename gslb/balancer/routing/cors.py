@@ -6,7 +6,9 @@ then hides the response from the page, because it lacks these fields.
 
 import re
 from collections.abc import Iterable
+from typing import Protocol
 
+from gslb.balancer.routing.router import Router
 from gslb.http.request import Request
 from gslb.model import CorsRule
 from gslb.model.cors import ANY_ORIGIN
@@ -34,6 +36,20 @@ def announced_request(request: Request) -> Request | None:
     return Request(
         method, request.host, request.target, request.head, request.address, request.listener
     )
+
+
+class _Routed(Protocol):
+    """A route, or its compiled form."""
+
+    @property
+    def cors(self) -> object: ...
+
+
+def choose_for_cors[T: _Routed](router: Router[T], request: Request) -> T | None:
+    """Choose a route. A preflight gets that of the request which it announces, if that has `cors`."""
+    announced = announced_request(request)
+    route = None if announced is None else router.choose(announced)
+    return route if route is not None and route.cors else router.choose(request)
 
 
 class Cors:

@@ -14,6 +14,7 @@ from gslb.admin.operators import CONFIG
 from gslb.config.files.texts import ConfigTexts, Revision
 from gslb.config.files.yaml_reader import FILE_BYTES_MAX, new_pure_parser
 from gslb.control.plans.component import Plans
+from gslb.http.secret_fields import is_secret_field
 from gslb.runtime.component import Component
 
 # The schema refuses inline secrets, except in URLs. What follows the group is the secret.
@@ -22,12 +23,8 @@ _SECRETS_IN_URLS = (
     re.compile(rb"""([?&](?:sentinel_|ssl_)?password=)[^\s&"']*[^\s&"',\]}]"""),
     re.compile(rb"""(webhook["']?:\s++["']?https?://[^\s/?]++[/?])[^\s"']*[^\s"',\]}]"""),
 )
-# Header fields of checks and routes may have secrets, too. Only their names tell.
+# Header fields of checks and routes may have secrets, too.
 _HEADER_KEYS = {"headers", "request_headers", "response_headers"}
-_is_secret_field = re.compile(
-    r"auth(?!enticate)|cookie|(?<!allow-)credential|jwt|key|passw|secret|signature|token|verif",
-    re.IGNORECASE,
-).search
 
 
 class ConfigApi(Component):
@@ -93,7 +90,7 @@ def _secret_fields(
             yield from _secret_fields(
                 value,
                 in_headers=in_headers or key.value in _HEADER_KEYS,
-                is_secret=is_secret or (in_headers and bool(_is_secret_field(key.value))),
+                is_secret=is_secret or (in_headers and bool(is_secret_field(key.value))),
             )
     elif isinstance(node, SequenceNode):
         for item in node.value:
@@ -102,5 +99,5 @@ def _secret_fields(
         yield node, "REDACTED"
     elif in_headers:
         name, colon, _ = node.value.partition(":")
-        if colon and _is_secret_field(name):
+        if colon and is_secret_field(name):
             yield node, f"{name}: REDACTED"

@@ -1,13 +1,22 @@
-"""Serves `GET /explain`, with what this node knows now."""
+"""Serves `GET /explain` and `GET /explain-request`, with what this node knows now."""
 
 import asyncio
 import time
 from collections.abc import Callable, Collection
 from dataclasses import replace
 
+from aiohttp import web
+
 from gslb.admin.explanation import Explanation
-from gslb.admin.handlers import Operations
-from gslb.admin.request_schema import ExplainQuery
+from gslb.admin.handlers import IDENTITY, Operations
+from gslb.admin.request_explanation import (
+    EXPLAIN_REQUEST,
+    HEADERS_FIELD,
+    RequestExplanation,
+    decode_headers,
+    request_for,
+)
+from gslb.admin.request_schema import ExplainQuery, ExplainRequestQuery
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.plans.component import Plans
@@ -16,6 +25,7 @@ from gslb.control.status.client_map_api import ClientMap
 from gslb.control.status.component import ClusterMonitor
 from gslb.control.status.country_lookup import country_of_client, look_up
 from gslb.control.status.explain import CompiledZones, ExplainInput, explain, find_service
+from gslb.control.status.explain_request import RequestExplainer
 from gslb.model import Status, World
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -52,9 +62,44 @@ class ExplainApi(Component):
         self._zones = CompiledZones()
         self._thread_zones = CompiledZones()
         self._thread_lock = asyncio.Lock()
+        self._explainer: RequestExplainer | None = None
+        self._explainer_lock = asyncio.Lock()
 
     def add_routes(self, api: Operations) -> None:
         api.get("/explain", "Explain the answers that a client gets", self._explain)
+        api.get(EXPLAIN_REQUEST, "Explain what a client's request gets", self._explain_request)
+
+    async def _explain_request(
+        self, query: ExplainRequestQuery, request: web.Request
+    ) -> RequestExplanation:
+        headers = decode_headers(request.headers.get(HEADERS_FIELD, ""))
+        url = request_for(query.url, query.http_method, headers)
+        is_operator = request[IDENTITY].scope == "operate"
+        async with self._explainer_lock:
+            # Nothing is awaited between these two, so both see the same configuration.
+            explainer = self._current_explainer()
+            steering = await self._explain(
+                ExplainQuery.model_construct(
+                    name=url.name, client=query.client, without=query.without
+                )
+            )
+            # The first call for a configuration parses its files, which takes seconds if they are large.
+            return await asyncio.to_thread(
+                explainer.explain, steering, url, is_operator=is_operator
+            )
+
+    def _current_explainer(self) -> RequestExplainer:
+        plans = self._plans
+        if self._explainer is None or self._explainer.config is not plans.config:
+            # During a change, the active revision may not be the loaded one yet.
+            revisions = plans.revisions
+            kept = revisions.active, revisions.confirmed, revisions.previous
+            loaded = (one for one in kept if one.packed and one.version == plans.loaded.version)
+            revision = next(loaded, None)
+            if revision is None:
+                return RequestExplainer(plans.config, plans.plan, dict)
+            self._explainer = RequestExplainer(plans.config, plans.plan, revision.unpack)
+        return self._explainer
 
     async def _explain(self, query: ExplainQuery) -> Explanation:
         inputs = ExplainInput(

@@ -18,6 +18,7 @@ SERVER = "dublin-web-1"
 PARAMETERS = {"pool": "web", "server_id": SERVER, "name": "dublin", "service": NEAREST}
 QUERIES = {
     "/v1/explain": f"name={NEAREST}&client=81.2.69.142",
+    "/v1/explain-request": f"url=http://{NEAREST}/&client=81.2.69.142",
     "/v1/drain-cost": "target=dublin",
     "/v1/preflight": "region=dublin",
 }
@@ -76,6 +77,8 @@ def test_no_route_shows_the_secrets_of_checks_and_receivers(cluster):
     cluster.file("dublin.yaml").set("balancer/pools/web/health", check)
     main = cluster.file("gslb.yaml")
     main.update(f"services/{NEAREST}", check=check, drill={"path": f"/?key={CANARY}"})
+    route = {"match": {}, "pool": "web", "request_headers": {"set": {"X-Tenant": CANARY}}}
+    main.update(f"services/{NEAREST}", http={"routes": [route]})
     main.set("alerts/receivers/hook/webhook", f"http://{address(RECEIVER)}:81/{CANARY}")
     cluster.start()
     cluster.wait(10)
@@ -83,6 +86,9 @@ def test_no_route_shows_the_secrets_of_checks_and_receivers(cluster):
     change = {"method": "PATCH", "body": {"health_check_url": url}}
     cluster.api(f"/servers/web/{SERVER}", on="dublin", **change)
     assert leaks(cluster) == []
+    query = QUERIES["/v1/explain-request"]
+    assert "X-Tenant" in without_token(cluster, "edge-1", "get", f"/v1/explain-request?{query}")[1]
+    assert CANARY in cluster.output("explain", f"http://{NEAREST}/", "--client", "81.2.69.142")
     assert "/ready?REDACTED" in without_token(cluster, "dublin", "get", "/v1/servers")[1]
     assert cluster.api(f"/servers/{SERVER}", on="dublin")["health_check_url"] == url
 
