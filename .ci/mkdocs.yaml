@@ -111,6 +111,7 @@ nav:
       - Regions:
           - HTTP and gRPC: reference/proxy.md
           - Routing: reference/routing.md
+          - Guards: reference/guards.md
           - Algorithms: reference/algorithms.md
           - Limits: reference/limits.md
           - TLS and certificates: reference/tls.md

@@ -434,6 +434,13 @@ GUARDS = [
         "tests/integration/balancer/proxy/test_proxy_boundary.py",
     ),
     Guard(
+        40,
+        "gslb/config/requests/changes.py",
+        "is_weaker = bool(after.lifts(before, self._new.access))",
+        "is_weaker = False",
+        "tests/unit/config/requests/test_mutations.py",
+    ),
+    Guard(
         26,
         "gslb/cli/process.py",
         "standard_error.install()",
