@@ -37,6 +37,9 @@ from gslb.model.routes import ErrorPage
 _NO_ROUTE_PAGE = ErrorPage(b"text/plain; charset=utf-8", b"no route matches this request\n")
 _NO_ROUTE_FIELDS = ("X-Gslb-Error", "no_route"), ("Cache-Control", "no-store")
 
+# By the `id` of a section, its hosts and its identity fields
+type CompiledSections = dict[tuple[int, tuple[str, ...], tuple[str, ...]], list[Route]]
+
 
 def compile_balancer(
     balancer: BalancerSection,
@@ -113,12 +116,17 @@ def default_routes(balancer: BalancerSection) -> tuple[Route, ...]:
 
 
 def compile_routes(
-    sections: Sequence[RouteSection], region: Region, services: Mapping[str, Service]
+    sections: Sequence[RouteSection],
+    region: Region,
+    services: Mapping[str, Service],
+    compiled: CompiledSections | None = None,
 ) -> tuple[Route, ...]:
     """Compile routes into one `Route` for each of their paths.
 
     If a host is a service, the route also matches the service's aliases and the hosts to which the
     front door redirects its clients. For a service with `http`, only its own routes do.
+
+    The regions of one configuration can share `compiled`, and then share their equal routes.
     """
     own_hosts = service_hosts(sections, region, services)
     # For each host in the region's file, the services whose names it matches.
@@ -146,11 +154,13 @@ def compile_routes(
         hosts_by_section.append(tuple(dict.fromkeys(hosts)))
 
     identities = identity_fields(sections, hosts_by_section)
-    return tuple(
-        route
-        for section, hosts, fields in zip(sections, hosts_by_section, identities, strict=True)
-        for route in _compile_route(section, hosts, fields)
-    )
+    compiled = {} if compiled is None else compiled
+    routes: list[Route] = []
+    for section, hosts, fields in zip(sections, hosts_by_section, identities, strict=True):
+        if (key := (id(section), hosts, fields)) not in compiled:
+            compiled[key] = _compile_route(section, hosts, fields)
+        routes += compiled[key]
+    return tuple(routes)
 
 
 def service_hosts(

@@ -12,6 +12,7 @@ and guards, and a route is left alone once it has a few ways.
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import islice
 from typing import Literal, NamedTuple
 
 from gslb.balancer.routing.normal_path import normal_path
@@ -20,12 +21,13 @@ from gslb.config.requests.outcome import Demands, Kind, RequestOutcome
 from gslb.config.requests.paths import PathIndex, Paths, common_path
 from gslb.config.requests.rewrites import changes_paths, client_path, server_paths
 from gslb.config.requests.samples import Sample, find_sample
-from gslb.config.requests.table import RouteTable, Website
+from gslb.config.requests.table import RouteTable, Website, listener_kind
 from gslb.config.requests.ways_around import (
     ALL_PATHS,
     HostGuard,
     Way,
     depends_on_fields,
+    earlier_ways,
     is_exception,
     lacking,
     waived,
@@ -71,11 +73,6 @@ class _Group:
     lifted: dict[Hashable, tuple[_Guarded, set[Kind]] | None] = field(default_factory=dict)
 
 
-def server_ways(table: RouteTable) -> Iterator[Way]:
-    """Find the ways to guarded servers that the configuration doesn't declare as intended."""
-    return _Search(table, table).ways(lambda _host, _pool: True)
-
-
 def ways_past_old_guards(
     old: RouteTable, new: RouteTable, has_changed: Callable[[str, str], bool]
 ) -> Iterator[Way]:
@@ -91,6 +88,39 @@ def servers_of(name: str, pool: PoolSection) -> set[Hashable]:
     return servers
 
 
+def _pools_by_server(*tables: RouteTable) -> list[tuple[tuple[str, ...], tuple[str, ...]]]:
+    """Return the pools of two tables that have a common server, each combination once."""
+    by_server: dict[Hashable, tuple[list[str], list[str]]] = defaultdict(lambda: ([], []))
+    for side, table in enumerate(tables):
+        for name, pool in table.balancer.pools.items():
+            for server in servers_of(name, pool):
+                by_server[server][side].append(name)
+    return sorted({(tuple(old), tuple(new)) for old, new in by_server.values() if old and new})
+
+
+def ways_in_regions(tables: Iterable[RouteTable], count_max: int) -> Iterator[Way]:
+    """Yield for each region up to a number of ways by an earlier route, and as many to its servers.
+
+    Most regions differ only in their addresses. If one of those has no way, the others have none.
+    """
+    without_ways: set[Hashable] = set()
+    for table in tables:
+        pools = table.balancer.pools.items()
+        outline = (
+            tuple(map(id, table.routes)),
+            table.access,
+            tuple((listener_kind(one), one.pool, one.redirect) for one in table.balancer.listen),
+            tuple((name, one.virtual_hosts, one.auto_host_rewrite) for name, one in pools),
+            tuple(_pools_by_server(table, table)),
+        )
+        if outline not in without_ways:
+            searches = earlier_ways(table), _Search(table, table).ways(lambda _host, _pool: True)
+            ways = [way for search in searches for way in islice(search, count_max)]
+            yield from ways
+            if not ways:
+                without_ways.add(outline)
+
+
 class _Search:
     """Compares the guards of one table with the routes of the same or a later one."""
 
@@ -103,16 +133,17 @@ class _Search:
     def ways(self, is_wanted: Callable[[str, str], bool]) -> Iterator[Way]:
         if not self._guarded.has_guards:
             return
-        guards: dict[str, list[_Guarded]] = defaultdict(list)
-        for one in _guarded_paths(self._guarded):
-            for pool in one.target.pools:
-                guards[pool].append(one)
         entries: dict[str, list[_Entry]] = defaultdict(list)
         for entry in _entries(self._table):
             if is_wanted(entry.host, entry.pool):
                 entries[entry.pool].append(entry)
+        has_tcp = any(is_wanted("", pool) for pool in self._table.balancer.tcp_pools)
+        guards: dict[str, list[_Guarded]] = defaultdict(list)
+        for one in _guarded_paths(self._guarded) if entries or has_tcp else ():
+            for pool in one.target.pools:
+                guards[pool].append(one)
 
-        for guarded_pools, pools in self._pools_by_server():
+        for guarded_pools, pools in _pools_by_server(self._guarded, self._table):
             own = [one for pool in guarded_pools for one in guards[pool]]
             if not own:
                 continue
@@ -128,15 +159,6 @@ class _Search:
                 self._by_server_host(own, others) if tells_hosts_apart else [(own, others)]
             ):
                 yield from self._ways_in(*scope)
-
-    def _pools_by_server(self) -> Iterable[tuple[tuple[str, ...], tuple[str, ...]]]:
-        """Return the pools of both tables that have a common server, each combination once."""
-        by_server: dict[Hashable, tuple[list[str], list[str]]] = defaultdict(lambda: ([], []))
-        for side, table in enumerate((self._guarded, self._table)):
-            for name, pool in table.balancer.pools.items():
-                for server in servers_of(name, pool):
-                    by_server[server][side].append(name)
-        return sorted({(tuple(old), tuple(new)) for old, new in by_server.values() if old and new})
 
     def _by_server_host(
         self, guards: Sequence[_Guarded], entries: Sequence[_Entry]

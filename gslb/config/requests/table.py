@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 from gslb.balancer.routing.access import AccessControl, trusts_listener
 from gslb.balancer.routing.rewrite import TargetRewrite
 from gslb.balancer.routing.router import Router
-from gslb.config.compile.balancer import compile_routes, default_routes
+from gslb.config.compile.balancer import CompiledSections, compile_routes, default_routes
 from gslb.config.compile.plan import balancer_services
 from gslb.config.requests.outcome import Demands, Kind, RequestOutcome
 from gslb.config.requests.paths import PathIndex, Paths
@@ -54,11 +54,16 @@ class RouteTable:
     """
 
     def __init__(
-        self, balancer: BalancerSection, region: Region, services: Mapping[str, Service]
+        self,
+        balancer: BalancerSection,
+        region: Region,
+        services: Mapping[str, Service],
+        compiled: CompiledSections | None = None,
     ) -> None:
         self.balancer = balancer
         self.region = region
-        self.routes = compile_routes(balancer.routes, region, services) or default_routes(balancer)
+        routes = compile_routes(balancer.routes, region, services, compiled)
+        self.routes = routes or default_routes(balancer)
         self.access = access_rule(balancer.allow, balancer.deny)
         self.hosts = [*dict.fromkeys(host for one in self.routes for host in one.hosts), ""]
         self._services = services
@@ -68,6 +73,7 @@ class RouteTable:
             ImplicitRoute.model_construct(pool=route.pool) for route in self.routes
         ]
         self._sites: dict[tuple[int, ...], Website] = {}
+        self._site_by_host: dict[str, Website] = {}
         self._kinds: dict[Website, set[Kind]] = {}
         self._by_service: dict[Hashable, dict[str, tuple[str, ...]]] = {}
 
@@ -197,6 +203,11 @@ class RouteTable:
         return next((self.position(route) for route in routes if route.takes_any), math.inf)
 
     def site_of(self, host: str) -> Website:
+        if host not in self._site_by_host:
+            self._site_by_host[host] = self._find_site(host)
+        return self._site_by_host[host]
+
+    def _find_site(self, host: str) -> Website:
         key = tuple(sorted(set(map(self.position, self._hosted.of_host(host)))))
         if key not in self._sites:
             routes = [self.routes[position] for position in key] or self._for_all_hosts
@@ -268,8 +279,9 @@ class RouteTable:
 def route_tables(config: Config, plan: Plan) -> dict[str, RouteTable]:
     """Return the table of each region that has a balancer."""
     services = balancer_services(config, plan.regions, plan.services)
+    compiled: CompiledSections = {}
     return {
-        name: RouteTable(balancer, plan.regions[name], services)
+        name: RouteTable(balancer, plan.regions[name], services, compiled)
         for name, balancer in config.balancers.items()
     }
 

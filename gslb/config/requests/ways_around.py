@@ -4,7 +4,7 @@ A guard protects certain paths of certain servers. There are three ways around i
 
 - An earlier route takes requests that the guard matches (`earlier_ways`).
 - Another route or a TCP listener delivers the same paths to the same servers, for another host or by
-  a rewrite (`server_ways`, in servers.py).
+  a rewrite (servers.py).
 - Another region of the service lacks the guard (`region_ways`).
 
 A route that names a part of the guard's paths on the same host, such as `/admin/login` before
@@ -194,11 +194,19 @@ def earlier_ways(table: RouteTable) -> Iterator[Way]:
 
 def region_ways(config: Config, tables: Mapping[str, RouteTable]) -> Iterator[Way]:
     """Find the regions that lack a guard of their service. Clients can choose their region."""
+    # Tables with the same routes and guards get the same number, and needn't be compared.
+    numbers: dict[Hashable, int] = {}
+    likeness = {
+        id(table): numbers.setdefault((*map(id, table.routes), *_outer_guards(table)), len(numbers))
+        for table in tables.values()
+    }
     seen: set[Hashable] = set()
     for name, service in config.services.items():
         own = [tables[region] for region in service.regions if region in tables]
         hosts = name, *service.aliases
-        if service.tcp_pool or not any(guard_kinds(table, hosts) for table in own):
+        if service.tcp_pool or len({likeness[id(table)] for table in own}) < 2:
+            continue
+        if not any(guard_kinds(table, hosts) for table in own):
             continue
         for host in hosts:
             sites = tuple(table.site_of(host) for table in own)
@@ -215,9 +223,12 @@ def region_ways(config: Config, tables: Mapping[str, RouteTable]) -> Iterator[Wa
 
 def _outline(table: RouteTable, site: Website) -> Hashable:
     routes = tuple((match_of(one), effect_of(one)) for one in table.routes_around(site))
-    listener = table.public_listener and listener_kind(table.public_listener)
     rest = site.host and table.leaves_requests(site) and table  # routes that aren't among these
-    return routes, table.access, listener, rest
+    return routes, _outer_guards(table), rest
+
+
+def _outer_guards(table: RouteTable) -> tuple[Hashable, Hashable]:
+    return table.access, table.public_listener and listener_kind(table.public_listener)
 
 
 def guard_kinds(table: RouteTable, hosts: Iterable[str]) -> set[Kind]:

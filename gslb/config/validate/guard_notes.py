@@ -1,7 +1,7 @@
 """The notes of ``gslb check`` about what guards and limits cover. guards.py has the errors."""
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import replace
 from itertools import chain, islice
 
@@ -10,13 +10,12 @@ from gslb.common.remarks import Remark
 from gslb.config.requests.outcome import RequestOutcome
 from gslb.config.requests.paths import Paths
 from gslb.config.requests.samples import Sample, find_sample
-from gslb.config.requests.servers import server_ways
-from gslb.config.requests.table import RouteTable, Website, server_path
-from gslb.config.requests.ways_around import earlier_ways, lacking, region_ways, taken_requests
+from gslb.config.requests.table import RouteTable, Website, listener_kind, server_path
+from gslb.config.requests.ways_around import lacking, taken_requests
 from gslb.config.requests.wording import describe_route
 from gslb.config.schema.config import Config
 from gslb.config.schema.service_routes import ServiceRoute
-from gslb.config.validate.guards import services_at_other_balancers
+from gslb.config.validate.guards import all_ways, services_at_other_balancers
 from gslb.model import Route
 
 WAYS_NOTED_MAX = 1000
@@ -24,9 +23,12 @@ WAYS_NOTED_MAX = 1000
 
 def guard_notes(config: Config, tables: Mapping[str, RouteTable]) -> Iterator[Remark]:
     """Yield all these notes, each about its host. Those of routes for all hosts are about the region."""
+    notes: dict[Hashable, list[tuple[str, str]]] = {}  # most regions have the same routes
     for region, table in tables.items():
-        for host, note in (*_note_paths(table), *_note_limits(table)):
-            yield Remark(host or region, note)
+        key = tuple(map(id, table.routes)), tuple(map(listener_kind, table.listeners))
+        if key not in notes:
+            notes[key] = [*_note_paths(table), *_note_limits(table)]
+        yield from (Remark(host or region, note) for host, note in notes[key])
     yield from _note_deny_lists(config, tables)
 
 
@@ -131,10 +133,7 @@ def _note_deny_lists(config: Config, tables: Mapping[str, RouteTable]) -> Iterat
     """Note the ways around a `deny` list. It lets everybody else in, so it protects no secret."""
     rules = (route.access.networks for table in tables.values() for route in table.routes)
     if any(one and one.deny.bounds for one in chain(rules, (t.access for t in tables.values()))):
-        searches = [
-            search(one) for one in tables.values() for search in (earlier_ways, server_ways)
-        ]
-        for way in islice(chain(*searches, region_ways(config, tables)), WAYS_NOTED_MAX):
+        for way in all_ways(config, tables):
             if way.lifted == {"deny"}:
                 guard, region = way.guard, way.table.region.name
                 owner = f"{guard.host} {guard.label}".lstrip() if guard.route else "the balancer"

@@ -12,11 +12,11 @@ from typing import NamedTuple
 from gslb.common.text import some_names
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.source import Source, all_route_lists
-from gslb.config.files.yaml_reader import PROBLEMS_MAX, Document
+from gslb.config.files.yaml_reader import Document
 from gslb.config.requests.outcome import Demands, Kind
-from gslb.config.requests.servers import WAYS_MAX, server_ways
+from gslb.config.requests.servers import ways_in_regions
 from gslb.config.requests.table import RouteTable, route_tables
-from gslb.config.requests.ways_around import Way, earlier_ways, guard_kinds, region_ways
+from gslb.config.requests.ways_around import Way, guard_kinds, region_ways
 from gslb.config.requests.wording import describe_kinds
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
@@ -27,14 +27,13 @@ from gslb.model import Route
 
 # The version that has introduced `may_bypass`, `virtual_hosts` and `guarded_services`.
 REMEDY_VERSION = "0.5.0"
-_LISTED_MAX = PROBLEMS_MAX * WAYS_MAX  # ways of each kind in a region; no more could be reported
+_LISTED_MAX = 10_000  # ways of each kind in a region, which is far more than a file reports
 
 
 def all_ways(config: Config, tables: Mapping[str, RouteTable]) -> Iterator[Way]:
     """Yield the ways around guards that the configuration doesn't declare as intended."""
-    searches = [search(one) for one in tables.values() for search in (earlier_ways, server_ways)]
-    for ways in (*searches, region_ways(config, tables)):
-        yield from islice((way for way in ways if way.lifted != {"deny"}), _LISTED_MAX)
+    yield from ways_in_regions(tables.values(), _LISTED_MAX)
+    yield from islice(region_ways(config, tables), _LISTED_MAX)
 
 
 def check_guards(
@@ -44,7 +43,7 @@ def check_guards(
     tables = route_tables(config, compile_plan(config))
     places = _Places(main, regions)
     by_place: dict[tuple[str, KeyPath], tuple[Document, list[Way]]] = {}
-    for way in all_ways(config, tables):
+    for way in (one for one in all_ways(config, tables) if one.lifted != {"deny"}):
         document, path = places.of_way(way)
         by_place.setdefault((document.file, path), (document, []))[1].append(way)
 
