@@ -19,6 +19,7 @@ from gslb.config.requests.changes import (
     weaker_access,
 )
 from gslb.config.schema.config import Config
+from gslb.control.rollout.route_changes import lost_routes
 from gslb.errors import ConfigError, GslbError
 from gslb.model.findings import ConfigFinding
 
@@ -91,7 +92,11 @@ class Preview:
             effects=[*_request_effects(requests), *self.effects],
             requests=requests,
             values=setting_changes(old.texts.contents, new.texts.contents),
-            findings=[*weaker_access(requests), *self.findings],
+            findings=[
+                *weaker_access(requests),
+                *lost_routes(old.config, new.config),
+                *self.findings,
+            ],
         )
 
     def with_keys(self, keys: Iterable[str]) -> Self:

@@ -17,7 +17,8 @@ from typing import NamedTuple
 
 from gslb.common.patterns import MATCHERS_MAX, TOKEN, compile_pattern
 
-# Only to avoid a pattern such as `.*a.{20}` takes more. The search then ends without an example.
+# The search gives up after this many states. Only an unusual pattern in `avoiding`, such as
+# `.*a.{20}`, needs more.
 STATES_MAX = 20_000
 
 # The characters of examples, the most readable first. A set of them is a bit mask.

@@ -15,7 +15,16 @@ from pydantic import (
 )
 
 from gslb.model.keys import FromText, Hint, Internal, NullIs, WrittenAs, doc, fitting, refusal
-from gslb.model.types import FilePath, HostName, Name, context_of, listen_address, network, url
+from gslb.model.types import (
+    FilePath,
+    GuardedPaths,
+    HostName,
+    Name,
+    context_of,
+    listen_address,
+    network,
+    url,
+)
 
 UNIX = "unix:"  # the prefix of a Unix socket's address
 UNIX_PATH_BYTES_MAX = 107  # sun_path, unix(7)
@@ -234,6 +243,12 @@ class Listener:
         NullIs(""),
         doc("for `match.listener` in a region's routes; several listeners may have the same name"),
     ] = ""
+    may_bypass: Annotated[
+        GuardedPaths,
+        doc(
+            "with `tcp`: the guarded paths that it is meant to reach: see docs/reference/guards.md"
+        ),
+    ] = ()
 
     def __post_init__(self) -> None:
         """Raise `ValueError` for settings that exclude each other."""
@@ -241,6 +256,8 @@ class Listener:
             raise ValueError(
                 "a listener with TLS can't redirect to HTTPS: remove redirect_to_https, or tls"
             )
+        if self.may_bypass and not self.pool:
+            raise ValueError("may_bypass is for TCP listeners: write it in a route instead")
 
     @property
     def is_https(self) -> bool:

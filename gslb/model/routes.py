@@ -272,6 +272,7 @@ class Route:
         error_pages: The pages that replace those of the balancer, each with its status.
         identity_fields: The fields in which single sign-on names the user. They are removed from the
             requests of clients, also if this route needs no login.
+        is_no_route: Whether it is the 404 that gslb puts after the routes of a service.
     """
 
     pool: str = ""
@@ -297,6 +298,7 @@ class Route:
     cors: CorsRule | None = None
     error_pages: tuple[tuple[int, ErrorPage], ...] = ()
     identity_fields: tuple[str, ...] = ()
+    is_no_route: bool = False
 
     @property
     def listener(self) -> str:
@@ -312,6 +314,11 @@ class Route:
     def is_restricted(self) -> bool:
         """Whether it refuses some clients, or all."""
         return not self.access.is_open or self.refuses_all
+
+    @property
+    def is_guard(self) -> bool:
+        """Whether the operator has written that it refuses some clients, or all."""
+        return self.is_restricted and not self.is_no_route
 
     @property
     def guards_below(self) -> bool:

@@ -632,3 +632,11 @@ RedisUrl = Annotated[
     WrittenAs(str, SecretForm),
     Hint("URL or secret"),
 ]
+
+
+# The value of `may_bypass`
+GuardedPaths = Annotated[
+    tuple[Annotated[str, MinLen(1), MaxLen(URL_MAX), Hint("path or expression")], ...],
+    Strict(False),
+    MaxLen(100),
+]

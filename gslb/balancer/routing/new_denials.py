@@ -13,7 +13,6 @@ names its guard by the route's path, and never by that of the request, which the
 
 from collections import defaultdict
 from collections.abc import Mapping
-from dataclasses import replace
 from http import HTTPStatus
 from typing import NamedTuple
 
@@ -21,11 +20,9 @@ from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.routing.router import Router
 from gslb.http.request import Request
-from gslb.model import Address, Balancer, Plan, Respond, Route
+from gslb.model import Address, Balancer, Plan, Route
 
 DENIALS = frozenset({HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND})
-# This field marks the 404 with which the routes of a service end, for all that they leave over.
-_NO_ROUTE = "X-Gslb-Error", "no_route"
 
 
 class NewDenial(NamedTuple):
@@ -68,11 +65,8 @@ class NewDenials:
 
 class _Rules:
     def __init__(self, balancer: Balancer) -> None:
-        # Routes may share a login. With a copy for each, a login tells which route demands it.
-        routes = tuple(map(_with_own_login, balancer.routes))
-        self._paths = {id(one.access.auth): one.path_label for one in routes if one.access.auth}
-        self._router = Router(routes, routes)
-        self._access = AccessControl(replace(balancer, routes=routes), ())
+        self._router = Router(balancer.routes, balancer.routes)
+        self._access = AccessControl(balancer, ())
 
     def denial(self, request: Request, client: Address, has_certificate: bool) -> NewDenial | None:
         route = self._router.choose(request)
@@ -81,24 +75,13 @@ class _Rules:
         if refusal := self._access.refusal(route, request, client, has_certificate=has_certificate):
             return NewDenial(None if refusal.route is None else refusal.route.path_label)
         if route.refuses_all:
-            return NewDenial(route.path_label if _is_guard(route) else None)
+            return NewDenial(route.path_label if route.is_guard else None)
         return None
 
     def challenge(self, request: Request) -> NewDenial | None:
         route = self._router.choose(request)
-        logins = [] if route is None else self._access.logins(route, request)
-        return NewDenial(self._paths.get(id(logins[0]))) if logins else None
-
-
-def _with_own_login(route: Route) -> Route:
-    auth = route.access.auth
-    return replace(route, access=replace(route.access, auth=replace(auth))) if auth else route
-
-
-def _is_guard(route: Route) -> bool:
-    return route.is_restricted and not (
-        isinstance(route.action, Respond) and _NO_ROUTE in route.action.fields
-    )
+        routes = [] if route is None else self._access.login_routes(route, request)
+        return next((NewDenial(one.path_label) for one in routes if one.access.auth), None)
 
 
 def _settings(route: Route) -> object:
@@ -119,7 +102,7 @@ def new_guards(plan: Plan, references: Mapping[str, Balancer]) -> dict[str, list
     known = {key: set(map(_settings, one.routes)) for key, one in distinct.items()}
     paths = defaultdict[str, list[str]](list)
     for route, services in zip(plan.balancer.routes, PoolServices.of(plan).by_route, strict=True):
-        for service in services if _is_guard(route) else ():
+        for service in services if route.is_guard else ():
             if service in references and _settings(route) not in known[id(references[service])]:
                 paths[service].append(route.path_label)
     return dict(paths)

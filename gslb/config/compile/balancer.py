@@ -156,9 +156,9 @@ def compile_routes(
     identities = identity_fields(sections, hosts_by_section)
     compiled = {} if compiled is None else compiled
     routes: list[Route] = []
-    for section, hosts, fields in zip(sections, hosts_by_section, identities, strict=True):
-        if (key := (id(section), hosts, fields)) not in compiled:
-            compiled[key] = _compile_route(section, hosts, fields)
+    for section, names, fields in zip(sections, hosts_by_section, identities, strict=True):
+        if (key := (id(section), names, fields)) not in compiled:
+            compiled[key] = _compile_route(section, names, fields)
         routes += compiled[key]
     return tuple(routes)
 
@@ -207,6 +207,7 @@ def _compile_route(
         cors=None if route.cors is None else route.cors.rule(),
         error_pages=tuple((int(status), page) for status, page in route.error_pages.items()),
         identity_fields=identity,
+        is_no_route=isinstance(route, NoRoute),
     )
     return [
         replace(for_any_path, pattern=path.text)

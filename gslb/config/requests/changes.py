@@ -23,23 +23,24 @@ from gslb.config.requests.differences import (
     effect_of,
     match_of,
 )
-from gslb.config.requests.outcome import Demands, RequestOutcome
+from gslb.config.requests.outcome import Demands
 from gslb.config.requests.servers import servers_of, ways_past_old_guards
 from gslb.config.requests.table import RouteTable, Website, listener_kind, route_tables
 from gslb.config.requests.ways_around import ALL_PATHS, Way, guard_kinds, ways_past_region
 from gslb.config.requests.wording import (
-    describe_action,
-    describe_demands,
+    contrast_demands,
+    contrast_outcomes,
     describe_kinds,
     describe_route,
 )
 from gslb.config.schema.config import Config
-from gslb.model import AccessRule, Plan, Route
+from gslb.model import Plan
 from gslb.model.findings import ConfigFinding, path_parts
 from gslb.model.keys import doc
 
 WEAKER_ACCESS = "weaker-access"
 ANY_HOST = "*"
+_NEEDS_GUARDS, _MAY_BYPASS = "needs the guards of other routes", "may bypass them"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -145,7 +146,7 @@ class _Region:
             is_weaker = any(
                 Demands(one).within(new.access).lacks(Demands(old.access)) for one in rules
             )
-            before, after = _describe_demands(Demands(old.access), Demands(new.access))
+            before, after = contrast_demands(Demands(old.access), Demands(new.access))
             finding = _finding(self._name) if is_weaker else ""
             yield RequestChange(hosts=(ANY_HOST,), before=before, after=after, finding=finding)
         for name, pool in new.balancer.pools.items():
@@ -166,9 +167,18 @@ class _Region:
             same = [one for one in earlier if one.pool == listener.pool]
             old = next((one for one in same if one.address == listener.address), None)
             old = old or min(same, key=lambda one: one.requires_client_certificate, default=None)
+            declared = set(listener.may_bypass).difference(old.may_bypass if old else ())
+            for label in sorted(declared):
+                yield RequestChange(
+                    hosts=(ANY_HOST,),
+                    requests=f"{label} by TCP to the pool {listener.pool}",
+                    before=_NEEDS_GUARDS,
+                    after=_MAY_BYPASS,
+                    finding=_finding("tcp", listener.pool),
+                )
             before, after = (Demands.of((), one, ()) for one in (old or listener, listener))
             if before != after:
-                texts = _describe_demands(before, after)
+                texts = contrast_demands(before, after)
                 yield RequestChange(
                     hosts=(ANY_HOST,),
                     requests=f"by TCP to the pool {listener.pool}",
@@ -212,8 +222,8 @@ class _Region:
             yield RequestChange(
                 hosts=names,
                 requests=label,
-                before="needs the guards of other routes",
-                after="may bypass them",
+                before=_NEEDS_GUARDS,
+                after=_MAY_BYPASS,
                 finding=_finding(subject, *path_parts(label)),
             )
 
@@ -236,7 +246,7 @@ class _Region:
     ) -> RequestChange | None:
         like, _, before, after, is_spelling = difference
         is_weaker = bool(after.lifts(before, self._new.access))
-        texts = _describe_outcomes(before, after)
+        texts = contrast_outcomes(before, after)
         if texts is None:
             return None
         requests = describe_route(replace(like, hosts=()))
@@ -296,47 +306,6 @@ def _outline(table: RouteTable, site: Website) -> list[Hashable]:
 
 def _bypassed(table: RouteTable, site: Website) -> set[str]:
     return {label for route in site.routes for label in table.section(route).may_bypass}
-
-
-def _describe_demands(before: Demands, after: Demands) -> tuple[str, str]:
-    """Return two texts that differ."""
-    old, new = describe_demands(before), describe_demands(after)
-    if old == new and before.networks == after.networks:
-        old, new = (describe_demands(one, in_detail=True) for one in (before, after))
-    if old != new:
-        return old, new
-    rules = before.networks or AccessRule(), after.networks or AccessRule()
-    if client := rules[1].client_beyond(rules[0]):
-        return old, f"{new}, which now admits {client}"
-    if client := rules[0].client_beyond(rules[1]):
-        return old, f"{new}, which now refuses {client}"
-    return old, f"{new}, but other ones"
-
-
-def _describe_outcomes(before: RequestOutcome, after: RequestOutcome) -> tuple[str, str] | None:
-    """Describe only what differs, or return None if nothing does."""
-    parts = []
-    actions = describe_action(before), describe_action(after)
-    if actions[0] != actions[1]:
-        parts.append(actions)
-    if before.route is None or after.route is None or before.refused_by or after.refused_by:
-        # Guards are news only on the side that admits anybody.
-        texts = [_with_demands(*pair) for pair in zip(actions, (before, after), strict=True)]
-        return (texts[0], texts[1]) if parts else None
-    if before.demands != after.demands:
-        parts.insert(0, _describe_demands(before.demands, after.demands))
-    if before.route.limits != after.route.limits:
-        parts.append((_describe_limits(before.route), _describe_limits(after.route)))
-    return (", ".join(p[0] for p in parts), ", ".join(p[1] for p in parts)) if parts else None
-
-
-def _with_demands(action: str, outcome: RequestOutcome) -> str:
-    is_guarded = outcome.demands.kinds and not outcome.refused_by
-    return f"{describe_demands(outcome.demands)}, {action}" if is_guarded else action
-
-
-def _describe_limits(route: Route) -> str:
-    return f"limited by {' '.join(route.limits)}" if route.limits else "no limit of its own"
 
 
 # Services that change their regions

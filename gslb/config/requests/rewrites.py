@@ -34,7 +34,7 @@ def server_paths(route: Route, paths: Paths) -> list[Paths]:
         if not Paths.matching(rewrite.regex).includes(paths):
             found.append(paths)  # those that it doesn't match stay as they are
     if (path := common_path([paths])) and (sent := server_path(route, path)):
-        # The end of an example stands for any, if the rewrite keeps it.
+        # If the substitution keeps the example's last character, it probably keeps any ending.
         keeps_end = rewrite.regex and paths.kind == "prefix" and sent[-1] == path[-1]
         found.append(
             Paths.written(normal_path(sent[:-1]) + "*" if keeps_end else normal_path(sent))

@@ -12,7 +12,8 @@ and guards, and a route is left alone once it has a few ways.
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import islice
+from functools import partial
+from itertools import islice, product
 from typing import Literal, NamedTuple
 
 from gslb.balancer.routing.normal_path import normal_path
@@ -109,7 +110,10 @@ def ways_in_regions(tables: Iterable[RouteTable], count_max: int) -> Iterator[Wa
         outline = (
             tuple(map(id, table.routes)),
             table.access,
-            tuple((listener_kind(one), one.pool, one.redirect) for one in table.balancer.listen),
+            tuple(
+                (listener_kind(one), one.pool, one.redirect, one.may_bypass)
+                for one in table.balancer.listen
+            ),
             tuple((name, one.virtual_hosts, one.auto_host_rewrite) for name, one in pools),
             tuple(_pools_by_server(table, table)),
         )
@@ -128,10 +132,12 @@ class _Search:
         self._guarded = guarded
         self._table = table
         self._skips_intended = guarded is table
-        self._labels: dict[int | str, set[str]] = defaultdict(set)  # found, by route or listener
+        self._labels: dict[int, set[str]] = defaultdict(set)  # found, by route or listener
 
     def ways(self, is_wanted: Callable[[str, str], bool]) -> Iterator[Way]:
-        if not self._guarded.has_guards:
+        listen = self._guarded.balancer.listen
+        verifying = [one for one in listen if one.pool and one.requires_client_certificate]
+        if not self._guarded.has_guards and not verifying:
             return
         entries: dict[str, list[_Entry]] = defaultdict(list)
         for entry in _entries(self._table):
@@ -145,12 +151,16 @@ class _Search:
 
         for guarded_pools, pools in _pools_by_server(self._guarded, self._table):
             own = [one for pool in guarded_pools for one in guards[pool]]
+            others = [entry for pool in pools for entry in entries[pool]]
+            tcp = [one for one in self._table.balancer.listen if one.pool in pools]
+            tcp = [one for one in tcp if is_wanted("", one.pool)]
+            for listener in verifying:
+                if listener.pool in guarded_pools:
+                    yield from self._ways_past_listener(listener, tcp, others)
             if not own:
                 continue
-            for listener in self._table.balancer.listen:
-                if listener.pool in pools and is_wanted("", listener.pool):
-                    yield from self._tcp_way(listener, own)
-            others = [entry for pool in pools for entry in entries[pool]]
+            for listener in tcp:
+                yield from self._tcp_ways(listener, own)
             sections = [self._table.balancer.pools[pool] for pool in pools]
             tells_hosts_apart = any(one.virtual_hosts for one in sections) and not any(
                 one.auto_host_rewrite for one in sections
@@ -186,17 +196,44 @@ class _Search:
             chosen = [entry._replace(host=host) for one in sites for entry in by_site[one]]
             yield own, with_fixed_host[host] + chosen
 
-    def _tcp_way(self, listener: Listener, guards: Sequence[_Guarded]) -> Iterator[Way]:
+    def _is_news(self, user: Route | Listener, label: str) -> bool:
+        """Return whether a way of a route or a TCP listener is neither declared nor found already."""
+        section = self._table.section(user) if isinstance(user, Route) else user
+        is_declared = self._skips_intended and label in section.may_bypass
+        found = self._labels[id(user)]
+        return not is_declared and label not in found and len(found) < WAYS_MAX
+
+    def _tcp_ways(self, listener: Listener, guards: Sequence[_Guarded]) -> Iterator[Way]:
         """A client of a TCP listener chooses the whole request, also its Host."""
         own = Route(access=AccessPolicy(self._table.access, listener.requires_client_certificate))
-        lifted = [(lacking(own, one.route), one) for one in guards]
-        kinds, first = max(lifted, key=lambda pair: (bool(pair[0] - {"deny"}), bool(pair[0])))
-        if kinds and not self._labels[listener.address]:
-            self._labels[listener.address].add(first.guard.label)
-            path = server_paths(first.target, first.paths)
-            sample = Sample(first.guard.host, listener, (path and common_path(path[-1:])) or "/")
-            pools = listener.pool, first.target.pools
-            yield Way("tcp", self._table, sample, None, first.guard, kinds, *pools)
+        for one in guards:
+            if self._is_news(listener, one.guard.label) and (kinds := lacking(own, one.route)):
+                self._labels[id(listener)].add(one.guard.label)
+                paths = server_paths(one.target, one.paths)[-1:]
+                sample = Sample(one.guard.host, listener, (paths and common_path(paths)) or "/")
+                pools = listener.pool, one.target.pools
+                yield Way("tcp", self._table, sample, None, one.guard, kinds, *pools)
+
+    def _ways_past_listener(
+        self, verifying: Listener, tcp: Sequence[Listener], entries: Sequence[_Entry]
+    ) -> Iterator[Way]:
+        """Find the listeners and routes that reach its servers without the same certificates."""
+        table, expected = self._table, Demands.of((), verifying, ())
+        guard = HostGuard(self._guarded, "", None, tcp_listener=verifying)
+        way = partial(Way, table=table, guard=guard, guarded_pools=(verifying.pool,))
+        for listener in tcp:
+            lifted = Demands.of((), listener, ()).lacks(expected)
+            if lifted and self._is_news(listener, guard.label):
+                self._labels[id(listener)].add(guard.label)
+                sample = Sample("", listener)
+                yield way("tcp", sample=sample, route=None, lifted=lifted, pool=listener.pool)
+        for (host, route, pool), listener in product(entries, table.listeners):
+            if route.listener in ("", listener.name) and self._is_news(route, guard.label):
+                start, obstacle = Sample(host, listener), partial(table.other_route, expected=route)
+                found = find_sample(start, [Paths.of(route)], [route], obstacle)
+                if found and (lifted := table.outcome_of(found).demands.lacks(expected)):
+                    self._labels[id(route)].add(guard.label)
+                    yield way("host", sample=found, route=route, lifted=lifted, pool=pool)
 
     def _ways_in(self, guards: Sequence[_Guarded], entries: Sequence[_Entry]) -> Iterator[Way]:
         hosts = {one.guard.host for one in guards} | {entry.host for entry in entries}
@@ -219,9 +256,10 @@ class _Search:
                 if not refuses_all and not any(map(demands.lacks, group.demands)):
                     continue
                 for entry in same:
-                    found = self._labels[id(entry.route)]
-                    if label not in found and (way := self._way(group, entry, paths)):
-                        found.add(label)
+                    if self._is_news(entry.route, label) and (
+                        way := self._way(group, entry, paths)
+                    ):
+                        self._labels[id(entry.route)].add(label)
                         yield way
                 same[:] = [one for one in same if len(self._labels[id(one.route)]) < WAYS_MAX]
 
@@ -331,7 +369,7 @@ def _guarded_paths(table: RouteTable) -> Iterator[_Guarded]:
     """Yield what each guard keeps from servers. A 4xx response keeps it from the next route's."""
     implicit = set(map(id, implicit_guards(table.routes)))
     for site in table.sites:
-        for route in filter(table.is_guard, site.routes):
+        for route in (one for one in site.routes if one.is_guard):
             for like in (route, below(route)) if id(route) in implicit else (route,):
                 routes = (
                     [route] if like is route and route.pools else table.matching(like, site.host)

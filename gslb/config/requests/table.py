@@ -19,7 +19,7 @@ from gslb.config.requests.samples import Sample, find_sample
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection
 from gslb.config.schema.routes import RouteSection, access_rule
-from gslb.config.schema.service_routes import ImplicitRoute, NoRoute
+from gslb.config.schema.service_routes import ImplicitRoute
 from gslb.errors import HttpError
 from gslb.http.request import Request
 from gslb.model import Balancer, Listener, Plan, Region, Route, Service
@@ -90,7 +90,7 @@ class RouteTable:
     def outcome(self, request: Request, listener: Listener) -> RequestOutcome:
         """Return what a request gets. Its `listener` must be the name of this listener."""
         route = self.router.choose(request)
-        if route is None or self.is_no_route(route):
+        if route is None or route.is_no_route:
             return RequestOutcome(None)
 
         control = self.access_control
@@ -131,17 +131,10 @@ class RouteTable:
         """Return a route as it is written, with the settings of its service."""
         return self._sections[self.position(route)]
 
-    def is_no_route(self, route: Route) -> bool:
-        """Return whether it is the 404 that gslb puts after the routes of a service."""
-        return isinstance(self.section(route), NoRoute)
-
-    def is_guard(self, route: Route) -> bool:
-        return route.is_restricted and not self.is_no_route(route)
-
     @cached_property
     def has_guards(self) -> bool:
         """Whether any route has a guard."""
-        return any(map(self.is_guard, self.routes))
+        return any(route.is_guard for route in self.routes)
 
     def guard_kinds(self, site: Website) -> set[Kind]:
         """Return the kinds of guards in a site's routes. A 4xx for all the rest protects nothing."""

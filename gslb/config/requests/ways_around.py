@@ -29,7 +29,7 @@ from gslb.config.requests.samples import Sample, find_sample
 from gslb.config.requests.table import RouteTable, Website, listener_kind
 from gslb.config.schema.config import Config
 from gslb.config.schema.routes import RouteSection
-from gslb.model import Route
+from gslb.model import Listener, Route
 
 ALL_PATHS = "/*"
 
@@ -38,18 +38,20 @@ class HostGuard(NamedTuple):
     """A guard on one host.
 
     Attributes:
-        route: The route that has it, or None if the balancer or the listener has it.
+        route: The route that has it, or None if the balancer or a listener has it.
         label: Its name in `may_bypass`.
+        tcp_listener: The one that has it, if that is a TCP listener which requires a certificate.
     """
 
     table: RouteTable
     host: str
     route: Route | None
     label: str = ALL_PATHS
+    tcp_listener: Listener | None = None
 
     @classmethod
     def of(cls, table: RouteTable, site: Website, route: Route) -> HostGuard:
-        """A route that demands no more than the last one for all paths singles nothing out."""
+        """If the site's catch-all route demands as much, this is just the guard of the whole site."""
         last = site.routes[-1]
         is_general = last.takes_any and not route.refuses_all and not lacking(last, route)
         return cls(table, site.host, route, ALL_PATHS if is_general else route.path_label)
@@ -177,7 +179,9 @@ def _taken_request(table: RouteTable, site: Website, route: Route, rule: Route) 
 
 def earlier_ways(table: RouteTable) -> Iterator[Way]:
     """Find the routes that take the requests of a later guard, whichever servers they have."""
-    taken = taken_requests(table, lambda route, rule: bool(lacking(route, rule)), table.is_guard)
+    taken = taken_requests(
+        table, lambda route, rule: bool(lacking(route, rule)), lambda route: route.is_guard
+    )
     for site, rule, route, sample in taken:
         guard = HostGuard.of(table, site, rule)
         expected = RequestOutcome(rule, (rule,), Demands.of_policy(rule.access, sample.listener))

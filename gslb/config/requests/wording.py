@@ -93,3 +93,47 @@ def _forwarding(route: Route) -> Iterator[str]:
         yield f"with the Host {route.forward_host}"
     if route.mirror is not None:
         yield f"copied to {route.mirror.pool}"
+
+
+# Before and after
+
+
+def contrast_demands(before: Demands, after: Demands) -> tuple[str, str]:
+    """Describe two different demands, with as much detail as tells them apart."""
+    old, new = describe_demands(before), describe_demands(after)
+    if old == new and before.networks == after.networks:
+        old, new = (describe_demands(one, in_detail=True) for one in (before, after))
+    if old != new:
+        return old, new
+    rules = before.networks or AccessRule(), after.networks or AccessRule()
+    if client := rules[1].client_beyond(rules[0]):
+        return old, f"{new}, which now admits {client}"
+    if client := rules[0].client_beyond(rules[1]):
+        return old, f"{new}, which now refuses {client}"
+    return old, f"{new}, but other ones"
+
+
+def contrast_outcomes(before: RequestOutcome, after: RequestOutcome) -> tuple[str, str] | None:
+    """Describe only what differs, or return None if nothing does."""
+    parts = []
+    actions = describe_action(before), describe_action(after)
+    if actions[0] != actions[1]:
+        parts.append(actions)
+    if before.route is None or after.route is None or before.refused_by or after.refused_by:
+        # Guards are news only on the side that admits anybody.
+        texts = [_with_demands(*pair) for pair in zip(actions, (before, after), strict=True)]
+        return (texts[0], texts[1]) if parts else None
+    if before.demands != after.demands:
+        parts.insert(0, contrast_demands(before.demands, after.demands))
+    if before.route.limits != after.route.limits:
+        parts.append((_describe_limits(before.route), _describe_limits(after.route)))
+    return (", ".join(p[0] for p in parts), ", ".join(p[1] for p in parts)) if parts else None
+
+
+def _with_demands(action: str, outcome: RequestOutcome) -> str:
+    is_guarded = outcome.demands.kinds and not outcome.refused_by
+    return f"{describe_demands(outcome.demands)}, {action}" if is_guarded else action
+
+
+def _describe_limits(route: Route) -> str:
+    return f"limited by {' '.join(route.limits)}" if route.limits else "no limit of its own"

@@ -24,7 +24,7 @@ from gslb.config.schema.auth import AuthKey, ForwardAuthSection
 from gslb.config.schema.cors import Cors
 from gslb.config.schema.error_pages import ErrorPages
 from gslb.config.schema.limits import LIMITS_MAX
-from gslb.config.schema.match import ALTERNATIVES_MAX, MatchSection, field_value, plain_path, regex
+from gslb.config.schema.match import MatchSection, field_value, plain_path, regex
 from gslb.config.schema.plugins import KeyPath, refusal_at, suggest
 from gslb.http.request_head import HOST, is_strict_target
 from gslb.http.variables import VARIABLES, ForgeableVariable, HeaderTemplate, UnknownVariable
@@ -42,7 +42,7 @@ from gslb.model import (
 )
 from gslb.model.keys import Hint, Section, WrittenAs, check_length, refusal
 from gslb.model.routes import BodySize
-from gslb.model.types import URL_MAX, FieldName, Name, Networks
+from gslb.model.types import URL_MAX, FieldName, GuardedPaths, Name, Networks
 
 FIELDS_MAX = 32
 NETWORK_SETS_KEPT = 64
@@ -327,7 +327,6 @@ def _validate_forward_host(text: str) -> str:
     return text.lower()
 
 
-GuardedPath = Annotated[str, MinLen(1), MaxLen(URL_MAX), Hint("path or expression")]
 Weights = Annotated[dict[Name, Annotated[int, Ge(0), Le(WEIGHT_MAX)]], MinLen(1), MaxLen(POOLS_MAX)]
 
 
@@ -394,7 +393,7 @@ class RouteSettings(Section):
         ),
     )
     auth: AuthKey | None = Field(None, description="how clients must log in; default: not at all")
-    may_bypass: Annotated[tuple[GuardedPath, ...], Strict(False), MaxLen(ALTERNATIVES_MAX)] = Field(
+    may_bypass: GuardedPaths = Field(
         (),
         description=(
             "the paths of other routes that it is meant to reach without their guards; it lifts "

@@ -36,7 +36,7 @@ def _note_paths(table: RouteTable) -> Iterator[tuple[str, str]]:
     """Note the paths that a guard closes without naming them, and one that it surprisingly doesn't."""
     implicit = set(map(id, implicit_guards(table.routes)))
     for site in table.sites if table.has_guards else ():
-        for guard in filter(table.is_guard, site.routes):
+        for guard in (one for one in site.routes if one.is_guard):
             if id(guard) in implicit and (other := _closed_route(table, site, guard)):
                 paths = below(guard).path
                 note = (

@@ -48,12 +48,11 @@ def check_guards(
         by_place.setdefault((document.file, path), (document, []))[1].append(way)
 
     for (_, path), (document, ways) in by_place.items():
-        first = ways[0]
         message, (remedy, needs_new_key) = _message(ways, places), _remedy(ways)
         if any(map(_was_always_refused, ways)):
             document.add_at(path, message, remedy)
         else:
-            version = REMEDY_VERSION if needs_new_key and first.route is not None else ""
+            version = REMEDY_VERSION if needs_new_key else ""
             document.tolerate(path, message, remedy, remedy_version=version)
 
     for region, kinds_by_service in services_at_other_balancers(config, tables).items():
@@ -87,7 +86,7 @@ class _Places:
         if way.route is None:
             index = way.table.balancer.listen.index(way.sample.listener)
             return _Place(document, ("balancer", "listen", index, "tcp"))
-        if way.guard.route is None:
+        if way.guard.route is None and way.kind == "region":
             return _Place(document, ("balancer",))
         return self.of_route(way.table, way.route)
 
@@ -98,6 +97,9 @@ def _message(ways: Sequence[Way], places: _Places) -> str:
     regions = some_names({one.table.region.name for one in ways})
     request = f"{way.sample} through this listener" if way.route is None else way.sample
     owner = "the balancer"
+    if guard.tcp_listener is not None:
+        owner = f"the listener {guard.tcp_listener.address}"
+        request = way.sample if way.route is not None else "a connection to this listener"
     if guard.route is not None:
         document, path = places.of_route(guard.table, guard.route)
         line = f"{PurePath(document.file).name}:{document.line(*path)}"
@@ -117,9 +119,7 @@ def _message(ways: Sequence[Way], places: _Places) -> str:
 def _remedy(ways: Sequence[Way]) -> tuple[str, bool]:
     """Return how to close the ways or to declare them, and whether that needs a new key."""
     way = ways[0]
-    if way.route is None:
-        return "remove this listener, or let it forward to other servers or another port", False
-    if way.guard.route is None:
+    if way.guard.route is None and way.kind == "region":
         if "allow" in way.lifted:
             everybody = '`allow: [0.0.0.0/0, "::/0"]`'
             return f"add `allow` to this balancer; if it is meant to be open, {everybody}", False
@@ -134,25 +134,29 @@ def _remedy(ways: Sequence[Way]) -> tuple[str, bool]:
         "order": f"move the route for {paths} before this one, or give this one the same guard",
         "host": f"give {paths} the same guard for this host, or respond with 403 there",
         "rewrite": f"let an earlier route respond with 403 for paths like {way.sample.path}",
+        "tcp": "remove this listener, or let it forward to another port of the servers",
         "region": f"guard {paths} in this region, too",
     }
     sentences = [closing[way.kind]]
-    if all(one.kind == "host" for one in ways):
+    if way.guard.tcp_listener is not None:
+        sentences = ["require the same certificates here"]
+    elif all(one.kind == "host" for one in ways):
         sentences.append(
             f"if the servers tell hosts apart, add `virtual_hosts: true` to the pool {way.pool}"
         )
-    section = way.table.section(way.route)
+    section = way.sample.listener if way.route is None else way.table.section(way.route)
     line = f"may_bypass: {json.dumps([*section.may_bypass, *labels])}"
-    declaration = f"add `{line}` to this route"
+    declaration = f"add `{line}` to this {'listener' if way.route is None else 'route'}"
     if isinstance(section, ImplicitRoute):
         declaration = f"write `routes: [{{pool: {way.pool}, {line}}}]`"
     return "; ".join([*sentences, f"if it is meant to be open, {declaration}"]), True
 
 
 def _was_always_refused(way: Way) -> bool:
-    """Return whether no version has let a node load this, so that none needs to now.
+    """Return whether a way is so plain that a node refuses the files, too.
 
-    It is the plainest way around a login: the same pool, by TCP or for a host without any `auth`.
+    It reaches the very pool of a login, by TCP or for a host without any `auth`. No version has loaded
+    such files, so refusing them can't keep an upgraded node from starting.
     """
     guard = way.guard.route
     if "auth" not in way.lifted or not (guard and guard.access.auth and way.pool in guard.pools):

@@ -27,7 +27,7 @@ _ONLY_TUNNEL = "timeouts.tunnel closes idle connections"
 _NEVER_EXCUSED = "with a role or panic: fail, a server that fails its checks is always down"
 
 LISTENER: Table = {
-    **_apply("address", "proxy_protocol", "mode", "tcp", "tls"),
+    **_apply("address", "proxy_protocol", "mode", "tcp", "tls", "may_bypass"),
     "redirect_to_https": "redirect in a listener without tcp",
     "http2": f"{_UNCHANGED}, including HTTP/2",
     "name": "only routes use it, and tcp selects the pool",

@@ -10,13 +10,13 @@ once their old answers have expired.
 It compares configurations instead of Plans, so that an edge finds them in the preview.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
-from gslb.balancer.routing.router import Router
 from gslb.config.compile.plan import compile_plan
+from gslb.config.requests.samples import Sample
+from gslb.config.requests.table import RouteTable, route_tables
 from gslb.config.schema.config import Config
 from gslb.control.rollout.models import RegionChanges
-from gslb.model import Route
 from gslb.model.findings import ConfigFinding
 from gslb.model.server_address import unix_path
 from gslb.model.units import split_host_port
@@ -27,30 +27,26 @@ def lost_routes(old: Config, new: Config) -> Iterator[ConfigFinding]:
 
     Also find the regions in which no route to a pool is left.
     """
-    for region in sorted(old.balancers.keys() & new.balancers.keys()):
-        if old.balancers[region].routes == new.balancers[region].routes:
-            continue
-        old_routes = _routes(old, region)
-        new_routes = _routes(new, region)
-        if any(one.pools for one in old_routes) and not any(one.pools for one in new_routes):
+    regions = sorted(old.balancers.keys() & new.balancers.keys())
+    regions = [one for one in regions if old.balancers[one].routes != new.balancers[one].routes]
+    if not regions:
+        return
+    old_tables, new_tables = (route_tables(one, compile_plan(one)) for one in (old, new))
+    for region in regions:
+        before, after = old_tables[region], new_tables[region]
+        if any(one.pools for one in before.routes) and not any(one.pools for one in after.routes):
             text = f"region {region}: no route leads to a pool any more, so it counts as down"
             yield ConfigFinding.of("region-down", region, text=text)
 
-        before = _router(old_routes)
-        after = _router(new_routes)
         for host in sorted(_hosts(old, region) & _hosts(new, region)):
-            if _has_root(old, before, host) and not _has_root(new, after, host):
+            if not _has_root(after, host) and _has_root(before, host):
                 text = f"{host}: / loses its route in {region}, and gets 404 there"
                 yield ConfigFinding.of("no-route", host, region, text=text)
 
 
-def _has_root(config: Config, router: Router[Route], host: str) -> bool:
-    route = router.find(host, "/")
-    if route is None or not (route.refuses_all and route.takes_any and route.hosts):
-        return route is not None
-    # The routes of a service end with a 404 for all that they leave over.
-    service = config.services.get(route.hosts[0])
-    return not (service and service.http and service.http.no_route(route.hosts[0]))
+def _has_root(table: RouteTable, host: str) -> bool:
+    routes = (table.router.choose(Sample(host, one).request()) for one in table.listeners)
+    return any(route is not None and not route.is_no_route for route in routes)
 
 
 def _hosts(config: Config, region: str) -> set[str]:
@@ -113,20 +109,3 @@ def closed_ports(old: Config, new: Config) -> Iterator[ConfigFinding]:
         for port in sorted(ports(old, region) - ports(new, region)):
             text = f"{region} stops listening on port {port}"
             yield ConfigFinding.of("port-closed", region, str(port), text=text)
-
-
-def _routes(config: Config, region: str) -> Sequence[Route]:
-    balancer = compile_plan(config, generation=0, region=region, geo=None).balancer
-    assert balancer is not None
-    return balancer.routes
-
-
-def _router(all_routes: Sequence[Route]) -> Router[Route]:
-    """Return a router for the routes that can match a plain GET."""
-    routes = [
-        route
-        for route in all_routes
-        if "GET" in (route.methods or ["GET"])
-        and all(one.source == "listener" or one.kind == "absent" for one in route.conditions)
-    ]
-    return Router(routes, routes)

@@ -108,7 +108,10 @@ class SignOnCheck:
     async def ask(
         self, guards: Mapping[Guard, Route], pools: Mapping[str, Pool]
     ) -> dict[Guard, str | None]:
-        """Return what each guard has admitted, or None if it has refused. Without a verdict, it lacks."""
+        """Return what each guard has admitted, or None if it has refused.
+
+        A guard whose sign-on service gave no verdict is left out.
+        """
         verdicts: dict[Guard, str | None] = {}
         pending = iter(guards.items())
 

@@ -261,7 +261,7 @@ class _Walk:
     def _routed(self, found: ExplainedRequest, listener: Listener) -> ExplainedRequest:
         table, request = self._table, self._request
         route = choose_for_cors(table.router, request) or _NO_ROUTE
-        is_missing = route is _NO_ROUTE or table.is_no_route(route)
+        is_missing = route is _NO_ROUTE or route.is_no_route
         announced = announced_request(request) if route.cors else None
         control = table.access_control
         # Browsers send a preflight without credentials, so it needs no login.

@@ -27,6 +27,11 @@ EXCLUDED = {
     "pools.health.tls": "it changes how the prober connects, and nothing about a request",
     "pools.health.shed_load": "it only makes servers count as full, and needs an overload",
     "pools.single_active": "it only narrows the servers of a TCP pool, and refuses the others' keys",
+    **dict.fromkeys(
+        ("listen.may_bypass", "routes.may_bypass", "pools.virtual_hosts"),
+        "only `gslb check` and the previews read it",
+    ),
+    "routes.auth.forward.allow_anonymous": "it only omits a check, and nothing about a request",
     "pools.discover": "it only adds servers, and needs a resolver or Kubernetes",
     "pools.scaling": "it only adds and removes servers, and needs a driver",
 }

@@ -97,11 +97,16 @@ def mutated(generator, sites):
     return sites
 
 
+def files_of(sites, pools):
+    www, api, rest = sites
+    return files(
+        www, api, west={"listen": ["127.0.0.1:80"], "pools": pools, "routes": rest["routes"]}
+    )
+
+
 def loaded_sites(sites, pools, *, strict=False):
     """Return the configuration, or None if it has errors."""
-    www, api, rest = sites
-    west = {"listen": ["127.0.0.1:80"], "pools": pools, "routes": rest["routes"]}
     try:
-        return config_of(files(www, api, west=west), strict=strict)
+        return config_of(files_of(sites, pools), strict=strict)
     except ConfigError:
         return None

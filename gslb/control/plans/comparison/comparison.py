@@ -97,7 +97,7 @@ class NewAddresses:
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """The differences between two Plans. It is false if there are none.
+    """The differences between two Plans.
 
     Attributes:
         moves: By service, the clients that move, largest move first.
@@ -123,19 +123,6 @@ class Comparison:
     added: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     removed: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     hidden: Mapping[str, str] = field(default_factory=dict)
-
-    def __bool__(self) -> bool:
-        return bool(
-            self.moves
-            or self.lost
-            or self.regions
-            or self.aliases
-            or self.addresses
-            or self.nameservers
-            or self.added
-            or self.removed
-            or self.hidden
-        )
 
     def effects(self) -> Iterator[Remark]:
         """Yield a short description of each change."""

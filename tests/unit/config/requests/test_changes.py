@@ -211,6 +211,10 @@ def test_each_line_that_declares_a_way_is_a_finding():
     assert findings(old, files(site(GUARD), site(may_bypass=["/admin/*"]))) == [
         f"weaker-access/{API}/admin/*"
     ]
+    declared = {"listen": [*LISTEN, TCP["listen"][-1] | {"may_bypass": ["/admin/*"]}]}
+    assert findings(files(site(GUARD), west=TCP), files(site(GUARD), west=declared)) == [
+        "weaker-access/tcp/twin"
+    ]
     ingress = {"pools": POOLS | {"web": POOLS["web"] | {"virtual_hosts": True}}}
     assert findings(old, files(site(GUARD), site(), west=ingress)) == [
         "weaker-access/virtual-hosts/web"

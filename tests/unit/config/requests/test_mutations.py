@@ -16,13 +16,14 @@ from gslb.config.compile.plan import compile_plan
 from gslb.config.requests.changes import request_changes, weaker_access
 from gslb.config.requests.table import server_path
 from gslb.http.request import Request
-from tests.support.config.guarded_files import POOLS
+from tests.support.config.guarded_files import POOLS, errors_of
 from tests.support.config.random_routes import (
     INSIDE,
     NEARBY,
     OUTSIDE,
     PLAIN_TARGETS,
     REQUESTS,
+    files_of,
     loaded_sites,
     mutated,
     random_sites,
@@ -69,6 +70,14 @@ def leaks(old, new):
             yield key
 
 
+def is_noticed(leak, old, new, sites):
+    """Return whether a finding or an error names the host of a request. "*" is any other."""
+    host = leak[0][0] if leak[0][0] in new.services else "*"
+    texts = [one.text for one in weaker_access(request_changes(old, new))]
+    texts += (one.message for one in errors_of(files_of(sites, POOLS)))
+    return any(host in text.replace("any other host", "*") for text in texts)
+
+
 @pytest.mark.parametrize("seed", range(4))
 def test_a_mutation_that_lets_a_refused_request_through_is_an_error_or_a_finding(seed):
     generator = random.Random(seed)
@@ -81,6 +90,5 @@ def test_a_mutation_that_lets_a_refused_request_through_is_an_error_or_a_finding
             new = loaded_sites(changed, POOLS)
             if new and (leak := next(leaks(before, verdicts(new)), None)):
                 leaking += 1
-                is_error = loaded_sites(changed, POOLS, strict=True) is None
-                assert weaker_access(request_changes(old, new)) or is_error, (leak, sites, changed)
+                assert is_noticed(leak, old, new, changed), (leak, sites, changed)
     assert leaking >= 3

@@ -108,7 +108,32 @@ def test_a_tcp_listener_to_guarded_servers_is_an_error(guard):
     [error] = errors_of(files(site(guard), west=TCP | INGRESS))
     assert error.path == "balancer.listen[2].tcp"
     assert f"GET {WWW}/admin through this listener" in error.message
-    assert not error.remedy_version
+    assert 'add `may_bypass: ["/admin", "/admin/*"]` to this listener' in error.remedy
+    declared = {"listen": [*LISTEN, TCP["listen"][-1] | {"may_bypass": ADMIN}]}
+    assert errors_of(files(site(guard), west=declared)) == []
+
+
+@pytest.mark.parametrize(
+    ("listener", "route", "path"),
+    [
+        ({"address": "10.0.0.9:1883", "tcp": "other"}, None, "balancer.listen[3].tcp"),
+        (None, to("other", path="/mqtt"), f"services.{WWW}.http.routes[0]"),
+    ],
+)
+def test_the_certificates_of_a_tcp_listener_are_a_guard(listener, route, path):
+    def errors(**keys):
+        verifying = {
+            "address": "0.0.0.0:8883",
+            "tcp": "other",
+            "tls": TLS | {"client_ca": "ca.pem"},
+        }
+        listen = [*LISTEN, verifying, *([listener | keys] if listener else [])]
+        return errors_of(files(site(route | keys) if route else site(), west={"listen": listen}))
+
+    [error] = errors()
+    assert error.path == path
+    assert error.message.endswith("without the client certificate of the listener 0.0.0.0:8883")
+    assert errors(may_bypass=["/*"]) == []
 
 
 def test_the_lists_of_the_balancer_also_guard_a_tcp_listener():

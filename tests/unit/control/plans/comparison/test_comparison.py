@@ -63,7 +63,7 @@ def texts(comparison):
 
 def test_equal_plans_change_nothing():
     difference = changes(plan(records={b"": [TXT]}), plan(records={b"": [TXT]}))
-    assert not difference
+    assert not list(difference.effects())
     assert accepted(difference, 0.0) == []
 
 
