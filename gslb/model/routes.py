@@ -311,6 +311,11 @@ class Route:
         return isinstance(self.action, Respond) and 400 <= self.action.status < 500
 
     @property
+    def is_outage(self) -> bool:
+        """Whether it responds with a server error, as a maintenance page does."""
+        return isinstance(self.action, Respond) and self.action.status >= 500
+
+    @property
     def is_restricted(self) -> bool:
         """Whether it refuses some clients, or all."""
         return not self.access.is_open or self.refuses_all

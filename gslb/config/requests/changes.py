@@ -26,7 +26,13 @@ from gslb.config.requests.differences import (
 from gslb.config.requests.outcome import Demands
 from gslb.config.requests.servers import servers_of, ways_past_old_guards
 from gslb.config.requests.table import RouteTable, Website, listener_kind, route_tables
-from gslb.config.requests.ways_around import ALL_PATHS, Way, guard_kinds, ways_past_region
+from gslb.config.requests.ways_around import (
+    ALL_PATHS,
+    Way,
+    guard_kinds,
+    route_without_fields,
+    ways_past_region,
+)
 from gslb.config.requests.wording import (
     contrast_demands,
     contrast_outcomes,
@@ -79,15 +85,23 @@ def request_changes(old: Config, new: Config) -> list[RequestChange]:
 
 
 def weaker_access(changes: Iterable[RequestChange]) -> list[ConfigFinding]:
-    """Return the findings of the changes that admit further clients."""
-    return [ConfigFinding(one.finding, str(one)) for one in changes if one.finding]
+    """Return the findings of the changes that admit further clients. Each says all that it accepts."""
+    texts: dict[str, list[str]] = {}
+    for change in changes:
+        if change.finding:
+            texts.setdefault(change.finding, []).append(str(change))
+    return [ConfigFinding(name, _some_texts(own)) for name, own in texts.items()]
 
 
 def reopened(tried: Config, confirmed: Config) -> str:
     """Return a sentence about what the way back from a trial opens again, or "" if nothing."""
     texts = [str(one) for one in request_changes(tried, confirmed) if one.finding]
-    more = f"; and {len(texts) - NAMES_MAX:,} more" if len(texts) > NAMES_MAX else ""
-    return f"The undo has reopened {'; '.join(texts[:NAMES_MAX])}{more}" if texts else ""
+    return f"The undo has reopened {_some_texts(texts)}" if texts else ""
+
+
+def _some_texts(texts: Sequence[str]) -> str:
+    more = [f"and {len(texts) - NAMES_MAX:,} more"] if len(texts) > NAMES_MAX else []
+    return "; ".join((*texts[:NAMES_MAX], *more))
 
 
 def _finding(*subject: str) -> str:
@@ -245,7 +259,7 @@ class _Region:
         self, hosts: tuple[str, ...], subject: str, difference: RequestDifference
     ) -> RequestChange | None:
         like, _, before, after, is_spelling = difference
-        is_weaker = bool(after.lifts(before, self._new.access))
+        is_weaker = self._is_weaker(difference)
         texts = contrast_outcomes(before, after)
         if texts is None:
             return None
@@ -257,6 +271,19 @@ class _Region:
             after=texts[1],
             finding=_finding(subject, *path_parts(like.path_label)) if is_weaker else "",
         )
+
+    def _is_weaker(self, difference: RequestDifference) -> bool:
+        """Return whether requests lose a guard. The pages of an outage or a maintenance are special."""
+        _, sample, before, after, _ = difference
+        # A 5xx page is put up for a while. When it goes, nothing shows which guards it has replaced.
+        if after.route is not None and after.route.is_outage and not after.route.conditional:
+            kept = after.demands.within(self._new.access)
+            return bool(before.refused_by or kept.lacks(before.demands))
+        # The guard of a route that lets operators past such a page goes with the page.
+        others = [route_without_fields(self._old, sample.host, one) for one in before.guards]
+        if others and all(one is not None and one.is_outage for one in others):
+            return False
+        return bool(after.lifts(before, self._new.access))
 
     # New ways to guarded servers
 

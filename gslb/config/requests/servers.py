@@ -11,7 +11,7 @@ and guards, and a route is left alone once it has a few ways.
 
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice, product
 from typing import Literal, NamedTuple
@@ -27,10 +27,10 @@ from gslb.config.requests.ways_around import (
     ALL_PATHS,
     HostGuard,
     Way,
-    depends_on_fields,
     earlier_ways,
     is_exception,
     lacking,
+    route_without_fields,
     waived,
 )
 from gslb.config.schema.pool import PoolSection
@@ -388,13 +388,8 @@ def _is_optional(table: RouteTable, site: Website, guard: Route, target: Route) 
     Either clients reach them with other headers, as a crawler can. Or the route only lets some of
     them past a fixed response, such as a maintenance page.
     """
-    if not depends_on_fields(guard):
-        return False
-    conditions = tuple(one for one in guard.conditions if one.source == "listener")
-    other = table.route_for(replace(guard, conditions=conditions), site.host)
-    if other is None or other.refuses_all:
-        return False
-    return not other.pools or not set(other.pools).isdisjoint(target.pools)
+    other = route_without_fields(table, site.host, guard)
+    return other is not None and (not other.pools or not set(other.pools).isdisjoint(target.pools))
 
 
 def _entries(table: RouteTable) -> Iterator[_Entry]:

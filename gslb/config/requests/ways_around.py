@@ -90,6 +90,15 @@ def depends_on_fields(route: Route) -> bool:
     return any(condition.source != "listener" for condition in route.conditions)
 
 
+def route_without_fields(table: RouteTable, host: str, guard: Route) -> Route | None:
+    """Return the route of the clients that don't send what a guard depends on, unless it is a 4xx."""
+    if not depends_on_fields(guard):
+        return None
+    conditions = tuple(one for one in guard.conditions if one.source == "listener")
+    other = table.route_for(replace(guard, conditions=conditions), host)
+    return None if other is None or other.refuses_all else other
+
+
 def is_exception(route: Route, guard: Route, paths: Paths, guarded: Paths) -> bool:
     """Return whether a route of the guard's host names paths that it is meant to open.
 

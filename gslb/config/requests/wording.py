@@ -46,19 +46,15 @@ def _some_networks(networks: NetworkSet) -> str:
 def describe_login(auth: Auth, *, in_detail: bool = False) -> str:
     """Return the kind of a login, and with `in_detail` also its file or its pool."""
     if isinstance(auth, BasicAuth):
-        return f"a password from {_file(auth.file)}" if in_detail else "a password"
+        return f"a password from {PurePath(auth.file).name}" if in_detail else "a password"
     return f"single sign-on at {auth.pool} {auth.path}" if in_detail else "single sign-on"
-
-
-def _file(path: str) -> str:
-    return "/".join(PurePath(path).parts[-2:])
 
 
 def describe_demands(demands: Demands, *, in_detail: bool = False) -> str:
     """Return a text such as "only 10.0.0.0/8, a password". `in_detail` adds files and pools."""
     parts = list(describe_networks(demands.networks))
     if demands.client_ca:
-        source = f" from {_file(demands.client_ca)}" if in_detail else ""
+        source = f" from {PurePath(demands.client_ca).name}" if in_detail else ""
         parts.append(f"a client certificate{source}")
     parts += sorted(describe_login(one, in_detail=in_detail) for one in demands.logins)
     return ", ".join(parts) or OPEN

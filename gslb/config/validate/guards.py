@@ -110,8 +110,12 @@ def _message(ways: Sequence[Way], places: _Places) -> str:
     reached = f"the pool {way.pool}"
     if way.guarded_pools and way.pool not in way.guarded_pools:
         reached = f"a server of the pools {way.pool} and {way.guarded_pools[0]}"
-    if way.route is not None and way.route.rewrite is not None:
-        reached += f" as {way.table.outcome_of(way.sample).server_path}"
+    if way.route is not None:
+        outcome = way.table.outcome_of(way.sample)
+        if way.route.rewrite is not None:
+            reached += f" as {outcome.server_path}"
+        if own := outcome.demands.kinds:
+            reached += f" after its own {describe_kinds(own)}, but"
     lifted = describe_kinds(way.lifted)
     return f"in {regions}, {request} reaches {reached} without the {lifted} of {owner}"
 
@@ -131,7 +135,7 @@ def _remedy(ways: Sequence[Way]) -> tuple[str, bool]:
     labels = list(dict.fromkeys(one.guard.label for one in ways))
     paths = some_names(labels)
     closing = {
-        "order": f"move the route for {paths} before this one, or give this one the same guard",
+        "order": f"put the guard of {paths} before this route, or give this one the same guard",
         "host": f"give {paths} the same guard for this host, or respond with 403 there",
         "rewrite": f"let an earlier route respond with 403 for paths like {way.sample.path}",
         "tcp": "remove this listener, or let it forward to another port of the servers",

@@ -436,7 +436,7 @@ GUARDS = [
     Guard(
         40,
         "gslb/config/requests/changes.py",
-        "is_weaker = bool(after.lifts(before, self._new.access))",
+        "is_weaker = self._is_weaker(difference)",
         "is_weaker = False",
         "tests/unit/config/requests/test_mutations.py",
     ),

@@ -65,7 +65,7 @@ def findings(old, new):
         (
             site(LOGIN),
             site(to(path="/admin/*") | GUESTS),
-            ["/admin/*: a password from config/users -> a password from config/guests"],
+            ["/admin/*: a password from users -> a password from guests"],
         ),
         (
             site(to(path="/a") | PASSWORD),
@@ -79,6 +79,13 @@ def findings(old, new):
 )
 def test_what_a_change_of_routes_is_said_to_do(old, new, expected):
     assert texts(files(old), files(new)) == [f"{WWW} {text}" for text in expected]
+
+
+def test_a_finding_names_all_the_requests_that_it_accepts():
+    old = site(GUARD, to("other", headers=BETA))
+    changes = request_changes(config_of(files(old)), config_of(files(site(old["routes"][1]))))
+    [finding] = weaker_access(changes)
+    assert "/admin/*: " in finding.text and "/admin/* with the header x-beta: " in finding.text
 
 
 def test_a_limit_is_a_change():
@@ -112,6 +119,7 @@ def test_a_change_in_one_region_names_it():
         (site(responding(path="/admin/*")), site(GUARD), "admin/*"),
         (site(GUARD), site(responding(200, path="/admin/*")), "admin/*"),
         (site(GUARD), site(MOVED), "admin/*"),
+        (site(GUARD), only(responding(503)), "admin/*"),
         (site(GUARD), site(to(path="/admin/*", method="GET") | OFFICE), "admin/*"),
         (site(GUARD), site(to(path="/admin/*", listener="office"), GUARD), "admin/*"),
         (site(GUARD), site(to(path="/admin/public/*"), GUARD), "admin/public/*"),
@@ -147,7 +155,9 @@ def test_a_change_that_admits_a_refused_client_is_a_finding(old, new, path):
         (site(GUARD), site(**OFFICE)),
         (site(GUARD), site(GUARD | {"pool": "other"})),
         (site(GUARD), site(responding(path="/admin/*"))),
-        (site(GUARD), only(responding(503))),
+        (site(GUARD), only(responding(503), **OFFICE)),
+        (site(GUARD), site(responding(503, headers={"X-Pass": {"present": False}}), GUARD)),
+        (only(to(headers=BETA) | OFFICE, responding(503)), site()),
         (site(LITERAL), site(to(path=ADMIN) | OFFICE)),
         (only(to(path="/a/*")), only(to(path=["/a/*", "/b/*"]))),
         (site(to(path={"regex": "/(a|b)"}) | OFFICE), site(to(path={"regex": "/[a-c]"}) | OFFICE)),
