@@ -21,6 +21,8 @@ from gslb.common.patterns import MATCHERS_MAX, TOKEN, compile_pattern
 # `.*a.{20}`, needs more.
 STATES_MAX = 20_000
 
+GAP, WIDE_GAP = "\t", "\n"  # in a `skeleton`
+
 # The characters of examples, the most readable first. A set of them is a bit mask.
 _ALPHABET = "".join(
     dict.fromkeys(f"x{string.ascii_lowercase}{string.digits}/.-_{string.printable[:-5]}")
@@ -179,6 +181,30 @@ def example(matching: tuple[str, ...], avoiding: tuple[str, ...] = ()) -> str | 
                     seen.add((next_states, next_others))
                     queue.append((text + _ALPHABET[bit.bit_length() - 1], next_states, next_others))
     return None
+
+
+def skeleton(pattern: str) -> str:
+    """Return the text that all matches of a valid pattern have, in lower case, with gaps.
+
+    GAP stands for any text without a slash, and WIDE_GAP for any text at all.
+    """
+    first, *others = _parse(_tokens(pattern))
+    return WIDE_GAP if others else "".join(map(_bone, first))
+
+
+def _bone(item: _Item) -> str:
+    if isinstance(item.atom, list) and len(item.atom) == 1 and item.least == item.most == 1:
+        return "".join(map(_bone, item.atom[0]))
+    characters = _read_by(item.atom)
+    if isinstance(item.atom, int) and len(characters) == 1:
+        return characters.pop()
+    return WIDE_GAP if "/" in characters else GAP
+
+
+def _read_by(atom: int | _Alternatives) -> set[str]:
+    if isinstance(atom, int):
+        return {one.lower() for bit, one in enumerate(_ALPHABET) if atom >> bit & 1}
+    return {one for items in atom for item in items for one in _read_by(item.atom)}
 
 
 def group_spans(pattern: str) -> list[tuple[int, int]]:

@@ -311,6 +311,11 @@ class Route:
         return isinstance(self.action, Respond) and 400 <= self.action.status < 500
 
     @property
+    def forbids_all(self) -> bool:
+        """Whether it responds with 401 or 403, which hide something that exists, unlike a 404."""
+        return isinstance(self.action, Respond) and self.action.status in (401, 403)
+
+    @property
     def is_outage(self) -> bool:
         """Whether it responds with a server error, as a maintenance page does."""
         return isinstance(self.action, Respond) and self.action.status >= 500
@@ -335,7 +340,7 @@ class Route:
         if self.path in ("", "/") or "*" in self.path:
             return False
         if isinstance(self.action, Respond):
-            return self.action.status in (401, 403) and not self.path.endswith("/")
+            return self.forbids_all and not self.path.endswith("/")
         return not self.access.is_open
 
     @property

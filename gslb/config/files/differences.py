@@ -114,7 +114,7 @@ def _item_changes(old: list[Any], new: list[Any], *, path: KeyPath) -> Iterator[
     pairs |= _pairs(
         _identities(old, _unpaired(old, pairs.values())), _identities(new, _unpaired(new, pairs))
     )
-    in_order = _longest_rising([pairs[index] for index in sorted(pairs)])
+    in_order = longest_rising([pairs[index] for index in sorted(pairs)])
 
     for index in _unpaired(old, pairs.values()):
         yield _change((*path, index), old[index], _ABSENT)
@@ -153,7 +153,7 @@ def _unpaired(items: Sequence[object], paired: Iterable[int]) -> list[int]:
     return sorted(set(range(len(items))).difference(paired))
 
 
-def _longest_rising(numbers: Sequence[int]) -> set[int]:
+def longest_rising(numbers: Sequence[int]) -> set[int]:
     """Return a longest increasing subsequence of distinct numbers: the items that haven't moved."""
     ends: list[int] = []  # the lowest last number of a subsequence of each length
     previous: dict[int, int | None] = {}

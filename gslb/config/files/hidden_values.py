@@ -41,6 +41,11 @@ def shown(value: object, path: KeyPath) -> str:
     return _shown(value, keys)
 
 
+def shown_url(text: str) -> str:
+    """Return a URL or a path without its credentials and its query."""
+    return _QUERY.sub(f"?{HIDDEN}", _CREDENTIALS.sub(HIDDEN, text))
+
+
 def is_opaque(value: Mapping[str, object]) -> bool:
     """Return whether what is hidden in a mapping depends on all its keys, so that it can't be split."""
     return _is_reference(value) or _is_external_check(value)
@@ -86,7 +91,7 @@ def _shown(value: object, keys: tuple[str, ...]) -> str:
     if value is not None and not isinstance(value, bool) and _is_secret(keys):
         return HIDDEN
     if isinstance(value, str):
-        return _text(_QUERY.sub(f"?{HIDDEN}", _CREDENTIALS.sub(HIDDEN, value)))
+        return _text(shown_url(value))
     return json.dumps(value)
 
 

@@ -24,6 +24,7 @@ from gslb.config.requests.differences import (
     match_of,
 )
 from gslb.config.requests.outcome import Demands
+from gslb.config.requests.path_index import TOO_MANY_PATTERNS, TooManyPatterns
 from gslb.config.requests.servers import servers_of, ways_past_old_guards
 from gslb.config.requests.table import RouteTable, Website, listener_kind, route_tables
 from gslb.config.requests.ways_around import (
@@ -40,7 +41,7 @@ from gslb.config.requests.wording import (
     describe_route,
 )
 from gslb.config.schema.config import Config
-from gslb.model import Plan
+from gslb.model import NetworkSet, Plan
 from gslb.model.findings import ConfigFinding, path_parts
 from gslb.model.keys import doc
 
@@ -70,7 +71,15 @@ def request_changes(old: Config, new: Config) -> list[RequestChange]:
     """Return the changes in the order of the routes. Regions with the same change share one."""
     if (old.services, old.regions) == (new.services, new.regions):
         return []
-    before, after = _Revision.of(old), _Revision.of(new)
+    try:
+        return _changes(_Revision.of(old), _Revision.of(new))
+    except TooManyPatterns:
+        text = f"not compared, because {TOO_MANY_PATTERNS}"
+        name = _finding("uncompared")
+        return [RequestChange(hosts=(ANY_HOST,), before="its guards", after=text, finding=name)]
+
+
+def _changes(before: _Revision, after: _Revision) -> list[RequestChange]:
     regions: dict[RequestChange, list[str]] = {}
     for region in sorted(before.tables.keys() & after.tables.keys()):
         for change in dict.fromkeys(_Region(before, after, region).changes()):
@@ -78,7 +87,7 @@ def request_changes(old: Config, new: Config) -> list[RequestChange]:
 
     changes = []
     for change, names in regions.items():
-        service = new.services.get(change.hosts[0])
+        service = after.config.services.get(change.hosts[0])
         everywhere = after.tables.keys() & service.regions if service else after.tables.keys()
         changes.append(change if everywhere <= {*names} else replace(change, regions=tuple(names)))
     return [*changes, *dict.fromkeys(_new_regions(before, after)), *_new_owners(before, after)]
@@ -163,6 +172,16 @@ class _Region:
             before, after = contrast_demands(Demands(old.access), Demands(new.access))
             finding = _finding(self._name) if is_weaker else ""
             yield RequestChange(hosts=(ANY_HOST,), before=before, after=after, finding=finding)
+        senders = _address_senders(old), _address_senders(new)
+        if not senders[0].includes(senders[1]) and (
+            old.access or any(route.access.networks for route in old.routes)
+        ):
+            yield RequestChange(
+                hosts=(ANY_HOST,),
+                before="`allow` and `deny` go by the client's address",
+                after="further proxies may claim any address",
+                finding=_finding(self._name),
+            )
         for name, pool in new.balancer.pools.items():
             earlier = old.balancer.pools.get(name)
             if pool.virtual_hosts and not (earlier and earlier.virtual_hosts):
@@ -283,6 +302,9 @@ class _Region:
         others = [route_without_fields(self._old, sample.host, one) for one in before.guards]
         if others and all(one is not None and one.is_outage for one in others):
             return False
+        if before.route is None and after.server_path:  # it may have been private to a listener
+            elsewhere = (Side(self._old, one).outcome(sample) for one in self._old.listeners)
+            return any(one.server_path for one in elsewhere)
         return bool(after.lifts(before, self._new.access))
 
     # New ways to guarded servers
@@ -308,12 +330,11 @@ class _Region:
         assert listener is not None
         before = Side(self._old, listener).outcome(way.sample)
         after = self._new.outcome_of(way.sample)
-        is_listed = after.lifts(before, self._new.access) and (
-            self._old.site_of(way.sample.host).host or not way.sample.host
-        )
+        if after.lifts(before, self._new.access):  # `_of_hosts` has it, unless the host is new
+            return bool(way.sample.host) and not self._old.site_of(way.sample.host).host
         pools = before.route.destinations if before.route else ()
         has_reached = not guarded.isdisjoint(self._servers(self._old, pools))
-        return not is_listed and not (has_reached and before.server_path == after.server_path)
+        return not (has_reached and before.server_path == after.server_path)
 
     def _of_way(self, way: Way) -> RequestChange:
         host = way.guard.host or ANY_HOST
@@ -329,6 +350,12 @@ class _Region:
 
 def _outline(table: RouteTable, site: Website) -> list[Hashable]:
     return [(match_of(route), effect_of(route)) for route in table.routes_around(site)]
+
+
+def _address_senders(table: RouteTable) -> NetworkSet:
+    """Return the proxies whose word for a client's address counts."""
+    by_header = (one for listener in table.balancer.listen for one in listener.proxy_networks)
+    return NetworkSet.of((*table.balancer.trusted_proxies, *by_header))
 
 
 def _bypassed(table: RouteTable, site: Website) -> set[str]:
@@ -352,7 +379,10 @@ def _new_regions(before: _Revision, after: _Revision) -> Iterator[RequestChange]
             joined = RequestChange(hosts=(name,), regions=(region,), before="", after="")
             hosts = name, *service.aliases
             if region not in after.tables:
-                if any(guard_kinds(peer, hosts) for peer in peers):
+                routes = (one for peer in peers for one in peer.site_of(name).routes)
+                if any(guard_kinds(peer, hosts) for peer in peers) or any(
+                    one.is_guard for one in routes
+                ):
                     text = "another balancer, whose guards gslb can't see"
                     yield replace(joined, before="guarded by gslb", after=text, finding=finding)
                 continue

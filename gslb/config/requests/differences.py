@@ -10,8 +10,10 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from gslb.balancer.routing.paths_below import below, names_paths_below
+from gslb.config.files.differences import longest_rising
 from gslb.config.requests.outcome import RequestOutcome
-from gslb.config.requests.paths import PathIndex, Paths
+from gslb.config.requests.path_index import PathIndex
+from gslb.config.requests.paths import Paths
 from gslb.config.requests.samples import Sample, find_sample
 from gslb.config.requests.table import RouteTable, listener_kind
 from gslb.model import Listener, Route
@@ -49,7 +51,7 @@ class RequestDifference(NamedTuple):
 
 def match_of(route: Route) -> Hashable:
     """Return what a route matches, as far as that is the same in all regions."""
-    return bool(route.hosts), route.path_label, route.methods, route.conditions
+    return bool(route.hosts), route.path_label, route.pattern, route.methods, route.conditions
 
 
 def effect_of(route: Route) -> Hashable:
@@ -65,10 +67,16 @@ def differences(
     of_all_routes |= listener_kind(old.listener) != listener_kind(new.listener)
     for pair in _pairs(old, new, host, of_all_routes):
         routes = [route for route in pair if route is not None]
+        like = _common(routes)
         if sample := _sample(old, new, host, pair):
-            like = _common(routes)
             yield RequestDifference(like, sample, old.outcome(sample), new.outcome(sample))
-            yield from _beside(old, new, like, sample, pair)
+            # A redirect in the place of a guard admits nobody, but it no longer closes /ADMIN.
+            before, after = pair
+            if before is not None and before.is_restricted and not (after and after.pools):
+                other = sample._replace(path=sample.path.swapcase())
+                yield RequestDifference(like, other, old.outcome(other), new.outcome(other), True)
+        for guard in (route for route in routes if route.guards_below):
+            yield from _below(old, new, host, guard, routes)
 
 
 def _pairs(old: Side, new: Side, host: str, of_all_routes: bool) -> Iterator[_Pair]:
@@ -77,11 +85,13 @@ def _pairs(old: Side, new: Side, host: str, of_all_routes: bool) -> Iterator[_Pa
     named = [route for site in sites for route in site.routes if route.hosts]
     before = _by_match(old.table.routes_around(sites[0], named), old.listener)
     after = _by_match(new.table.routes_around(sites[1], named), new.listener)
-    in_both = [key for key in before if key in after], [key for key in after if key in before]
-    in_place = {one for one, other in zip(*in_both, strict=True) if one == other}
+    places = {key: place for place, key in enumerate(before)}
+    in_both = [key for key in after if key in before]
+    unmoved = longest_rising([places[key] for key in in_both])
+    in_place = {key for key in in_both if places[key] in unmoved}
 
     pairs: dict[tuple[int, int], _Pair] = {}
-    for key in in_both[0]:
+    for key in in_both:
         if of_all_routes or key not in in_place or effect_of(before[key]) != effect_of(after[key]):
             pairs[id(before[key]), id(after[key])] = before[key], after[key]
     pairs |= {(id(one), id(other)): (one, other) for one, other in _moves(before, after, in_place)}
@@ -132,21 +142,18 @@ def _common(routes: Sequence[Route]) -> Route:
     return replace(narrower, methods=tuple(methods), conditions=tuple(conditions))
 
 
-def _beside(
-    old: Side, new: Side, like: Route, sample: Sample, pair: _Pair
+def _below(
+    old: Side, new: Side, host: str, guard: Route, routes: Sequence[Route]
 ) -> Iterator[RequestDifference]:
-    """Yield the requests of other routes that a guard covers: below its path, or spelled differently."""
-    if guard := next((route for route in pair if route and route.guards_below), None):
+    """Yield requests below a literal guard, which other routes take: any, and one of its partner's."""
 
-        def naming_route(one: Sample) -> Route | None:
-            routes = old.outcome(one).route, new.outcome(one).route
-            return next((r for r in routes if r and names_paths_below(r, guard)), None)
+    def naming_route(sample: Sample) -> Route | None:
+        """Return a route that names this path on both sides, so that the guard covers it on neither."""
+        own = old.outcome(sample).route, new.outcome(sample).route
+        return own[0] if all(one and names_paths_below(one, guard) for one in own) else None
 
-        if under := find_sample(sample, [Paths.of(below(guard))], [like], naming_route):
-            yield RequestDifference(below(like), under, old.outcome(under), new.outcome(under))
-
-    # A redirect in the place of a guard admits nobody, but it no longer closes /ADMIN.
-    before, after = pair
-    if before is not None and before.is_restricted and not (after and after.pools):
-        spelled = sample._replace(path=sample.path.swapcase())
-        yield RequestDifference(like, spelled, old.outcome(spelled), new.outcome(spelled), True)
+    like = replace(_common(routes), path=below(guard).path, pattern="")
+    for partners in ((), [Paths.of(one) for one in routes if one is not guard]):
+        paths = [Paths.of(like), *partners]
+        if sample := find_sample(Sample(host, new.listener), paths, [like], naming_route):
+            yield RequestDifference(like, sample, old.outcome(sample), new.outcome(sample))

@@ -1,14 +1,12 @@
-"""Sets of paths: whether one includes another, an example of them, and an index of many."""
+"""Sets of paths: whether one includes another, and an example of them."""
 
 import re
-from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Sequence
 from functools import lru_cache
-from itertools import takewhile
 from typing import Literal, NamedTuple
 
 from gslb.common.pattern_examples import example
-from gslb.common.patterns import MATCHERS_MAX, covering_globs, glob_pattern, is_glob
+from gslb.common.patterns import MATCHERS_MAX, glob_pattern, is_glob
 from gslb.model import Route
 
 # An example looks like an everyday path if it can. It always has the form that routes match.
@@ -18,7 +16,7 @@ _NORMAL = rf"/|(?:/\.*{_CHARACTER}(?:{_CHARACTER}|\.)*)+/?"
 
 
 class Paths(NamedTuple):
-    """The paths that match a regular expression. They all begin with `start`, apart from case."""
+    """The paths that match a regular expression. Unless it is a "pattern", `start` is its text."""
 
     kind: Literal["exact", "prefix", "pattern"]
     start: str
@@ -34,18 +32,14 @@ class Paths(NamedTuple):
         """Return the paths of a route's `path`: an exact one, a prefix or a glob."""
         start = path.partition("*")[0]
         if is_glob(path):
-            return cls("pattern", start, glob_pattern(path))
+            return cls.matching(glob_pattern(path))
         if start == path:
             return cls("exact", path, re.escape(path))
         return cls("prefix", start, re.escape(start) + ".*")
 
     @classmethod
-    @lru_cache(MATCHERS_MAX)
     def matching(cls, pattern: str) -> Paths:
-        starts = [glob.partition("*")[0] for glob in covering_globs(pattern)]
-        columns = zip(*starts, strict=False)
-        common = takewhile(lambda characters: len(set(characters)) == 1, columns)
-        return cls("pattern", "".join(characters[0] for characters in common), pattern)
+        return cls("pattern", "", pattern)
 
     def includes(self, other: Paths) -> bool:
         if self in (other, ANY_PATH):
@@ -70,28 +64,3 @@ def common_path(sets: Sequence[Paths], avoiding: Sequence[Paths] = ()) -> str | 
     patterns = tuple(one.pattern for one in sets)
     avoided = tuple(one.pattern for one in avoiding)
     return example((*patterns, _EVERYDAY), avoided) or example((*patterns, _NORMAL), avoided)
-
-
-class PathIndex[T]:
-    """Finds the items whose paths may overlap with others, because one start begins with the other.
-
-    So `/shop/*` is compared with `/*` and `/shop/cart`, but not with a thousand other folders.
-    """
-
-    def __init__(self, items: Iterable[tuple[Paths, T]]) -> None:
-        self._by_start: dict[str, list[tuple[Paths, T]]] = {}
-        for paths, item in items:
-            self._by_start.setdefault(paths.start.lower(), []).append((paths, item))
-        self._starts = sorted(self._by_start)
-        self._lengths = sorted(set(map(len, self._starts)))
-
-    def overlapping(self, paths: Paths) -> Iterator[T]:
-        start = paths.start.lower()
-        for length in self._lengths[: bisect_left(self._lengths, len(start))]:
-            shorter = self._by_start.get(start[:length], ())
-            yield from (item for one, item in shorter if one.kind != "exact")
-
-        first = bisect_left(self._starts, start)
-        end = bisect_left(self._starts, start + ("\0" if paths.kind == "exact" else "\x7f"))
-        for longer in self._starts[first:end]:
-            yield from (item for _, item in self._by_start[longer])

@@ -19,7 +19,8 @@ from typing import Literal, NamedTuple
 from gslb.balancer.routing.normal_path import normal_path
 from gslb.balancer.routing.paths_below import below, implicit_guards
 from gslb.config.requests.outcome import Demands, Kind, RequestOutcome
-from gslb.config.requests.paths import PathIndex, Paths, common_path
+from gslb.config.requests.path_index import PathIndex
+from gslb.config.requests.paths import Paths, common_path
 from gslb.config.requests.rewrites import changes_paths, client_path, server_paths
 from gslb.config.requests.samples import Sample, find_sample
 from gslb.config.requests.table import RouteTable, Website, listener_kind
@@ -57,6 +58,20 @@ class _Entry(NamedTuple):
     pool: str
 
 
+class _Verdict(NamedTuple):
+    """Whether a request gets around a guard.
+
+    Attributes:
+        guarded: That guard, if any. `lifted` has its kinds.
+        exception: Otherwise, a route that leaves this request open on the guard's own host, such as
+            one for GET. Another request may still get around the guard.
+    """
+
+    guarded: _Guarded | None = None
+    lifted: set[Kind] = set()  # noqa: RUF012 - it is never changed
+    exception: Route | None = None
+
+
 @dataclass(slots=True)
 class _Group:
     """The guards of several hosts that match alike, and protect the same paths of their servers.
@@ -64,14 +79,14 @@ class _Group:
     Attributes:
         paths: As the servers get them.
         demands: Those of its guards, each once.
-        lifted: The results of `_first_lifted`.
+        verdicts: Those for the requests so far. Many hosts send the same.
     """
 
     paths: Paths
     members: list[_Guarded] = field(default_factory=list)
     sites: set[Website] = field(default_factory=set)
     demands: set[Demands] = field(default_factory=set)
-    lifted: dict[Hashable, tuple[_Guarded, set[Kind]] | None] = field(default_factory=dict)
+    verdicts: dict[Hashable, _Verdict] = field(default_factory=dict)
 
 
 def ways_past_old_guards(
@@ -291,21 +306,28 @@ class _Search:
                 return None
             ignored = waived(table.section(route), widest, first.guard.label, group.paths)
 
-        for listener in table.listeners:
+        def verdict(sample: Sample) -> _Verdict:
+            outcome = table.outcome_of(sample)
+            is_singled_out = self._skips_intended and self._is_singled_out(entry, outcome)
+            kinds = frozenset[Kind](ignored | {"respond"} if is_singled_out else ignored)
+            key = outcome.server_path, sample.method, sample.listener, outcome.demands, kinds
+            if key not in group.verdicts:
+                group.verdicts[key] = self._verdict(group, sample, outcome, kinds)
+            return group.verdicts[key]
+
+        def obstacle(sample: Sample) -> Route | None:
+            return table.other_route(sample, route) or verdict(sample).exception
+
+        sets = self._client_paths(group, route, paths)
+        for listener in table.listeners if sets else ():
             if not {route.listener, first.route.listener} <= {"", listener.name}:
                 continue
-            sample = self._sample(group, entry, paths, listener)
-            if sample is None or not (outcome := table.outcome_of(sample)).server_path:
-                continue
-            if self._skips_intended and self._is_singled_out(entry, outcome):
-                ignored.add("respond")
-            key = outcome.server_path, sample.method, listener, outcome.demands, frozenset(ignored)
-            if key not in group.lifted:
-                group.lifted[key] = self._first_lifted(group, sample, outcome, ignored)
-            if result := group.lifted[key]:
-                guarded, lifted = result
+            sample = find_sample(Sample(entry.host, listener), sets, [route, first.route], obstacle)
+            if sample is not None and (guarded := verdict(sample).guarded):
                 kind, pools = self._kind(entry, guarded), (entry.pool, guarded.target.pools)
-                return Way(kind, table, sample, route, guarded.guard, lifted, *pools)
+                return Way(
+                    kind, table, sample, route, guarded.guard, verdict(sample).lifted, *pools
+                )
         return None
 
     def _is_singled_out(self, entry: _Entry, outcome: RequestOutcome) -> bool:
@@ -325,44 +347,35 @@ class _Search:
             return "host"
         return "rewrite" if changes_paths(entry.route) or changes_paths(guarded.target) else "order"
 
-    def _sample(
-        self, group: _Group, entry: _Entry, paths: Paths, listener: Listener
-    ) -> Sample | None:
-        """Return a request that takes a route, and has a guarded path when it reaches the servers."""
-        route = entry.route
-        sets = [group.paths, paths]
-        if changes_paths(route):
-            wanted = common_path(sets)
-            path = wanted and client_path(route, Paths.of(route), wanted)
-            if not path:
-                return None
-            sets = [Paths.written(path)]
-        return find_sample(
-            Sample(entry.host, listener),
-            sets,
-            [route, group.members[0].route],
-            lambda sample: self._table.other_route(sample, route),
-        )
+    def _client_paths(self, group: _Group, route: Route, paths: Paths) -> list[Paths]:
+        """Return the sets that a path must be in to take a route, and to arrive as a guarded one."""
+        if not changes_paths(route):
+            return [group.paths, paths]
+        wanted = common_path([group.paths, paths])
+        path = wanted and client_path(route, Paths.of(route), wanted)
+        return [Paths.written(path)] if path else []
 
-    def _first_lifted(
-        self, group: _Group, sample: Sample, outcome: RequestOutcome, ignored: set[Kind]
-    ) -> tuple[_Guarded, set[Kind]] | None:
-        """Return a guard whose own host refuses a client for the path that a request delivers."""
+    def _verdict(
+        self, group: _Group, sample: Sample, outcome: RequestOutcome, ignored: frozenset[Kind]
+    ) -> _Verdict:
+        """Send what a request delivers to the hosts of a group's guards, and compare the outcomes."""
         listener = self._guarded.listener_like(sample.listener)
-        only_denied = None
-        for one in group.members if listener else ():
+        result = _Verdict()
+        for one in group.members if listener and outcome.server_path else ():
             path = client_path(one.target, one.paths, normal_path(outcome.server_path))
             start = Sample(one.guard.host, listener or sample.listener)
             own = path and find_sample(start, [Paths.written(path)], [one.route])
             if not own:
                 continue
             expected = self._guarded.outcome_of(own._replace(method=sample.method))
-            if any(guard is one.route for guard in expected.guards):
-                lifted = outcome.lifts(expected, self._table.access) - ignored
-                if lifted - {"deny"}:
-                    return one, lifted
-                only_denied = only_denied or ((one, lifted) if lifted else None)
-        return only_denied
+            if not any(guard is one.route for guard in expected.guards):
+                if expected.route is not None and result == _Verdict():
+                    result = _Verdict(exception=expected.route)
+            elif lifted := outcome.lifts(expected, self._table.access) - ignored:
+                result = _Verdict(one, lifted)
+                if lifted != {"deny"}:
+                    break
+        return result
 
 
 def _guarded_paths(table: RouteTable) -> Iterator[_Guarded]:
@@ -385,11 +398,13 @@ def _guarded_paths(table: RouteTable) -> Iterator[_Guarded]:
 def _is_optional(table: RouteTable, site: Website, guard: Route, target: Route) -> bool:
     """Return whether a guard that depends on headers isn't there to keep anybody from its servers.
 
-    Either clients reach them with other headers, as a crawler can. Or the route only lets some of
-    them past a fixed response, such as a maintenance page.
+    Either it only lets operators past a maintenance page, or it refuses clients that reach the same
+    servers with other headers, as a crawler can.
     """
     other = route_without_fields(table, site.host, guard)
-    return other is not None and (not other.pools or not set(other.pools).isdisjoint(target.pools))
+    if other is None or other.is_outage:
+        return other is not None
+    return guard.refuses_all and not set(other.pools).isdisjoint(target.pools)
 
 
 def _entries(table: RouteTable) -> Iterator[_Entry]:

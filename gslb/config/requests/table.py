@@ -14,7 +14,8 @@ from gslb.balancer.routing.router import Router
 from gslb.config.compile.balancer import CompiledSections, compile_routes, default_routes
 from gslb.config.compile.plan import balancer_services
 from gslb.config.requests.outcome import Demands, Kind, RequestOutcome
-from gslb.config.requests.paths import PathIndex, Paths
+from gslb.config.requests.path_index import PathIndex
+from gslb.config.requests.paths import Paths
 from gslb.config.requests.samples import Sample, find_sample
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection
@@ -137,11 +138,13 @@ class RouteTable:
         return any(route.is_guard for route in self.routes)
 
     def guard_kinds(self, site: Website) -> set[Kind]:
-        """Return the kinds of guards in a site's routes. A 4xx for all the rest protects nothing."""
+        """Return the kinds of guards in a site's routes. A 404 for all the rest protects nothing."""
         if site not in self._kinds:
             policies = {route.access for route in site.routes}
             kinds = {kind for one in policies for kind in Demands.of_policy(one).kinds}
-            if any(route.refuses_all and not route.takes_any for route in site.routes):
+            if any(
+                one.forbids_all or (one.refuses_all and not one.takes_any) for one in site.routes
+            ):
                 kinds.add("respond")
             self._kinds[site] = kinds
         return self._kinds[site]

@@ -24,7 +24,8 @@ from gslb.config.requests.differences import (
     match_of,
 )
 from gslb.config.requests.outcome import Demands, Kind, RequestOutcome
-from gslb.config.requests.paths import ANY_PATH, PathIndex, Paths
+from gslb.config.requests.path_index import PathIndex
+from gslb.config.requests.paths import ANY_PATH, Paths
 from gslb.config.requests.samples import Sample, find_sample
 from gslb.config.requests.table import RouteTable, Website, listener_kind
 from gslb.config.schema.config import Config
@@ -273,7 +274,9 @@ def ways_past_region(
     for one in (host, "") if has_rest and any(site.host for site in sites) else (host,):
         for difference in differences(*sides, one, of_all_routes=lacks_lists):
             way = _way_past_region(guarded, table, difference)
-            if way and (way := _unless_intended(way) if skips_intended else way):
+            if way and skips_intended:
+                way = None if _is_harmless_in_region(way) else _unless_intended(way)
+            if way:
                 yield way
 
 
@@ -294,10 +297,19 @@ def _way_past_region(
     route, site = after.route, guarded.site_of(sample.host)
     rule = next((one for one in before.guards if lacking(Route(), one) & lifted), None)
     guard = HostGuard.of(guarded, site, rule) if rule else HostGuard(guarded, site.host, None)
-    if rule is not None:
-        own = table.routes_around(table.site_of(sample.host))
-        has_it = any(one.is_restricted and one.path_label == rule.path_label for one in own)
-        is_part = not Paths.of(route).includes(Paths.of(rule))
-        if depends_on_fields(rule) or (rule.refuses_all and rule.takes_any) or (has_it and is_part):
-            return None
     return Way("region", table, sample, route, guard, lifted, route.pools[0])
+
+
+def _is_harmless_in_region(way: Way) -> bool:
+    """Return whether a region may lack a guard, or has it with an exception of its own."""
+    rule, route, table = way.guard.route, way.route, way.table
+    if rule is None or route is None:
+        return False
+    # Crawlers can avoid a refusal anyway, and a 404 for all the rest only says what a site lacks.
+    if rule.refuses_all and (depends_on_fields(rule) or (rule.takes_any and not rule.forbids_all)):
+        return True
+    if (other := route_without_fields(way.guard.table, way.guard.host, rule)) and other.is_outage:
+        return True
+    own = table.routes_around(table.site_of(way.sample.host))
+    has_it = any(one.is_restricted and one.path_label == rule.path_label for one in own)
+    return has_it and not Paths.of(route).includes(Paths.of(rule))

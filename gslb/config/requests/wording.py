@@ -5,6 +5,7 @@ from itertools import islice
 from pathlib import PurePath
 
 from gslb.common.text import NAMES_MAX
+from gslb.config.files.hidden_values import shown_url
 from gslb.config.requests.outcome import Demands, Kind, RequestOutcome
 from gslb.model import AccessRule, Auth, BasicAuth, NetworkSet, Redirect, Respond, Route, Split
 
@@ -47,7 +48,9 @@ def describe_login(auth: Auth, *, in_detail: bool = False) -> str:
     """Return the kind of a login, and with `in_detail` also its file or its pool."""
     if isinstance(auth, BasicAuth):
         return f"a password from {PurePath(auth.file).name}" if in_detail else "a password"
-    return f"single sign-on at {auth.pool} {auth.path}" if in_detail else "single sign-on"
+    return (
+        f"single sign-on at {auth.pool} {shown_url(auth.path)}" if in_detail else "single sign-on"
+    )
 
 
 def describe_demands(demands: Demands, *, in_detail: bool = False) -> str:
@@ -73,7 +76,7 @@ def describe_action(outcome: RequestOutcome) -> str:
         return "refused with 403 at this listener"
     if isinstance(route.action, Redirect):
         prefix = f" with the prefix {route.action.prefix}" if route.action.prefix else ""
-        return f"redirects to {route.action.to}{prefix} ({route.action.status})"
+        return f"redirects to {shown_url(route.action.to)}{prefix} ({route.action.status})"
     return ", ".join(_forwarding(route))
 
 
@@ -84,7 +87,7 @@ def _forwarding(route: Route) -> Iterator[str]:
         yield f"pool {route.pool}"
     if (rewrite := route.rewrite) is not None:
         new = rewrite.path or rewrite.substitute or (rewrite.prefix and f"{rewrite.prefix}*")
-        yield f"as {new}" if new else "normalized"
+        yield f"as {shown_url(new)}" if new else "normalized"
     if route.forward_host:
         yield f"with the Host {route.forward_host}"
     if route.mirror is not None:

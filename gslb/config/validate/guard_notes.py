@@ -2,12 +2,14 @@
 
 import json
 from collections.abc import Hashable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, islice
 
 from gslb.balancer.routing.paths_below import below, implicit_guards, names_paths_below
 from gslb.common.remarks import Remark
 from gslb.config.requests.outcome import RequestOutcome
+from gslb.config.requests.path_index import TooManyPatterns
 from gslb.config.requests.paths import Paths
 from gslb.config.requests.samples import Sample, find_sample
 from gslb.config.requests.table import RouteTable, Website, listener_kind, server_path
@@ -24,12 +26,13 @@ WAYS_NOTED_MAX = 1000
 def guard_notes(config: Config, tables: Mapping[str, RouteTable]) -> Iterator[Remark]:
     """Yield all these notes, each about its host. Those of routes for all hosts are about the region."""
     notes: dict[Hashable, list[tuple[str, str]]] = {}  # most regions have the same routes
-    for region, table in tables.items():
-        key = tuple(map(id, table.routes)), tuple(map(listener_kind, table.listeners))
-        if key not in notes:
-            notes[key] = [*_note_paths(table), *_note_limits(table)]
-        yield from (Remark(host or region, note) for host, note in notes[key])
-    yield from _note_deny_lists(config, tables)
+    with suppress(TooManyPatterns):  # guards.py reports that
+        for region, table in tables.items():
+            key = tuple(map(id, table.routes)), tuple(map(listener_kind, table.listeners))
+            if key not in notes:
+                notes[key] = [*_note_paths(table), *_note_limits(table)]
+            yield from (Remark(host or region, note) for host, note in notes[key])
+        yield from _note_deny_lists(config, tables)
 
 
 def _note_paths(table: RouteTable) -> Iterator[tuple[str, str]]:

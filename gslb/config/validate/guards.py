@@ -14,6 +14,7 @@ from gslb.config.compile.plan import compile_plan
 from gslb.config.files.source import Source, all_route_lists
 from gslb.config.files.yaml_reader import Document
 from gslb.config.requests.outcome import Demands, Kind
+from gslb.config.requests.path_index import TOO_MANY_PATTERNS, TooManyPatterns
 from gslb.config.requests.servers import ways_in_regions
 from gslb.config.requests.table import RouteTable, route_tables
 from gslb.config.requests.ways_around import Way, guard_kinds, region_ways
@@ -43,9 +44,14 @@ def check_guards(
     tables = route_tables(config, compile_plan(config))
     places = _Places(main, regions)
     by_place: dict[tuple[str, KeyPath], tuple[Document, list[Way]]] = {}
-    for way in (one for one in all_ways(config, tables) if one.lifted != {"deny"}):
-        document, path = places.of_way(way)
-        by_place.setdefault((document.file, path), (document, []))[1].append(way)
+    try:
+        for way in (one for one in all_ways(config, tables) if one.lifted != {"deny"}):
+            document, path = places.of_way(way)
+            by_place.setdefault((document.file, path), (document, []))[1].append(way)
+    except TooManyPatterns:
+        message = f"ways around guards can't be ruled out: {TOO_MANY_PATTERNS}"
+        remedy = "merge patterns, or begin them with a folder instead of `.*` or `**`"
+        main.document.tolerate(("services",), message, remedy)
 
     for (_, path), (document, ways) in by_place.items():
         message, (remedy, needs_new_key) = _message(ways, places), _remedy(ways)

@@ -80,6 +80,14 @@ VALID = {
         "web: {": "web: {virtual_hosts: true, ",
         "east]}": f"east], {SHARED.replace('/a/*', '/a#/*')}}}",
     },
+    "patterns with a common start": {
+        "  s#.example.com:": "  www.example.com:",
+        "    - {match: {host: s#.example.com}, pool: p#}\n": (
+            "    - {match: {path: {regex: '/api/v[0-9]+/a#/[^/]+'}}, pool: web}\n"
+            "    - {match: {path: '/*/*/b#/*'}, pool: web, allow: [10.0.0.0/8]}\n"
+            "    - {pool: web}\n"
+        ),
+    },
     "headers": {
         "  s#.example.com:": "  www.example.com:",
         "host: s#.example.com": "headers: {X-Version: a, X-Tenant: t#}",

@@ -128,6 +128,10 @@ def test_a_change_in_one_region_names_it():
         (site(responding(path="/admin")), site(responding(404, path="/admin")), "admin/*"),
         (site(LITERAL), site(LITERAL, to(path="/admin/*")), "admin/*"),
         (site(**PASSWORD), site(to(path="/health") | NO_LOGIN, **PASSWORD), "health"),
+        (site(LITERAL), site(LITERAL, to(path="/admin*")), "admin/*"),
+        (site(LITERAL), site(LITERAL, to(path={"regex": "/b|/admin/[0-9]"})), "admin/*"),
+        (site(LITERAL), site(to(path={"regex": "/admin"}) | OFFICE), "admin/*"),
+        (only(to(path="/a", listener="office")), only(to(path="/a")), "a"),
         (site(**ABUSERS), site(deny=["192.0.2.0/25"]), "*"),
         (only(to(path="/a/*"), responding()), only(to(path=["/a/*", "/b"]), responding()), "b"),
         (
@@ -216,6 +220,35 @@ def test_a_new_way_to_guarded_servers_is_a_finding(old, new, by):
     assert f"{WWW} /admin/*: needs its `allow` -> open by {by}" in texts(old, new)
 
 
+def test_a_new_host_that_does_without_the_login_of_the_region():
+    west = only(to() | PASSWORD)
+    assert findings(files(west=west), files(None, site(**NO_LOGIN), west=west)) == [
+        "weaker-access/*/*"
+    ]
+
+
+def test_no_query_of_a_target_is_shown():
+    def www(key):
+        target = f"/a?key={key}"
+        moved = MOVED | {"redirect": {"to": f"https://a.test{target}"}}
+        login = {"auth": {"forward": {"pool": "sso", "path": target}}}
+        return site(moved, to(path="/b") | {"rewrite": {"path": target}}, to(path="/c") | login)
+
+    shown = texts(files(site()), files(www("secret"))) + texts(
+        files(www("secret")), files(www("other"))
+    )
+    assert any("as /a?<hidden>" in text for text in shown)
+    assert not any("secret" in text for text in shown)
+
+
+def test_too_many_patterns_to_compare_are_a_finding(monkeypatch):
+    monkeypatch.setattr("gslb.config.requests.path_index.PATTERN_PAIRS_MAX", 5)
+    old, new = (
+        files(site(*(to(path={"regex": f".*/{name}{n}/.*"}) for n in range(3)))) for name in "ab"
+    )
+    assert findings(old, new) == ["weaker-access/uncompared"]
+
+
 def test_each_line_that_declares_a_way_is_a_finding():
     old = files(site(GUARD), site())
     assert findings(old, files(site(GUARD), site(may_bypass=["/admin/*"]))) == [
@@ -237,6 +270,7 @@ def test_each_line_that_declares_a_way_is_a_finding():
     [
         (OFFICE, {}, "west"),
         (ABUSERS, {}, "west"),
+        (OFFICE, OFFICE | {"trusted_proxies": ["192.0.2.0/24"]}, "west"),
         ({"listen": [REQUIRING]}, {}, f"{WWW}/*"),
         ({"listen": [REQUIRING]}, {"listen": [REQUIRING, "0.0.0.0:80"]}, f"{WWW}/*"),
         (
@@ -262,7 +296,17 @@ def test_a_public_listener_that_gets_the_name_of_a_private_one():
 
 
 @pytest.mark.parametrize("regions", [["west", "east"], ["east"]])
-@pytest.mark.parametrize("west", [site(GUARD), OFFICE, {"listen": [REQUIRING]}])
+@pytest.mark.parametrize(
+    "west",
+    [
+        site(GUARD),
+        OFFICE,
+        {"listen": [REQUIRING]},
+        only(to(headers=BETA), responding()),
+        only(to(path="/a/*"), responding(404)),
+        site(responding(headers={"X-Key": {"present": False}})),
+    ],
+)
 def test_a_region_that_joins_a_service_without_its_guard(west, regions):
     def serving(names, east):
         return files(west=west, east=east, services={WWW: {"regions": names}})

@@ -169,6 +169,9 @@ def test_a_declaration_covers_no_later_guard():
         (site(GUARD, **PASSWORD), site(**PASSWORD), "/admin"),
         (only(to(path="/a/*") | OFFICE | {"rewrite": {"prefix": "/b/"}}), site(), "/b/x"),
         (only(to(headers=BETA) | PASSWORD), site(), "/x"),
+        (site(to(query={"action": "edit"}) | PASSWORD), site(), "with the query action"),
+        (only(to(method=["GET", "HEAD"]), to() | PASSWORD), site(), "POST"),
+        (only(to(path={"regex": "/[^/]+"}), to() | OFFICE), site(), "/x/x"),
     ],
 )
 def test_which_request_of_another_host_gets_through(www, api, request_text):
@@ -310,6 +313,13 @@ def test_the_regions_of_a_service_share_one_error():
     assert error.message.startswith("in east and west, ")
 
 
+def test_too_many_patterns_that_may_overlap_stop_only_a_check(tmp_path, monkeypatch):
+    monkeypatch.setattr("gslb.config.requests.path_index.PATTERN_PAIRS_MAX", 5)
+    routes = [to(path={"regex": f".*/a{number}/[^/]+"}) | OFFICE for number in range(4)]
+    [problem] = load_as_node(tmp_path, files(site(*routes))).tolerated
+    assert "pairs of the routes' patterns may overlap" in problem.message
+
+
 # Regions
 
 REQUIRING = {"listen": [{"address": "0.0.0.0:443", "tls": TLS | {"client_ca": "ca.pem"}}]}
@@ -323,6 +333,8 @@ REQUIRING = {"listen": [{"address": "0.0.0.0:443", "tls": TLS | {"client_ca": "c
         (site(GUARD), only(to() | ABUSERS), "balancer.routes[0]"),
         (site(GUARD), site(to(host=WWW, path="/a")), "balancer.routes[1]"),
         (site(GUARD), {"routes": [], "pools": {"web": POOLS["web"]}}, "balancer.pools.web"),
+        (only(to(path="/public/*"), responding()), site(), "balancer.routes[0]"),
+        (site(to(query={"action": "edit"}) | OFFICE), site(), "balancer.routes[0]"),
         (OFFICE, ABUSERS, "balancer"),
         (REQUIRING, {}, "balancer"),
     ],
@@ -342,6 +354,8 @@ def test_a_guard_that_one_region_lacks(west, east, path):
         (site(GUARD), site(to(path="/admin/login"), GUARD)),
         (site(GUARD), only(to(path="/shop/*"))),
         (site(GUARDS["password"]), site(to(path=ADMIN) | GUESTS)),
+        (only(to(path="/shop/*"), responding(404)), site()),
+        (only(to(headers=BETA) | OFFICE, responding(503)), site()),
         (OFFICE, EVERYBODY),
         (ABUSERS, {}),
     ],
