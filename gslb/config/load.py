@@ -28,6 +28,7 @@ from gslb.config.validate.config import check_all
 from gslb.config.validate.empty_keys import check_empty_keys
 from gslb.config.validate.error_pages import check_error_pages
 from gslb.config.validate.guards import check_guards
+from gslb.config.validate.headers import check_headers
 from gslb.config.validate.hosts import check_hosts
 from gslb.config.validate.keys import check_keys
 from gslb.config.validate.logins import check_logins
@@ -159,6 +160,7 @@ def load(
     if (keys is not None or strict) and config is not None:
         check_subdivisions(main.document, config)
         if not any(one.problems for one in documents):
+            check_headers(main, regions)
             check_guards(main, regions, config)
     problems = [problem for document in documents for problem in document.problems]
     tolerated = [problem for document in documents for problem in document.tolerated]

@@ -190,13 +190,14 @@ class HeadEdits:
     """Header fields to set (replacing existing ones), to add, and to remove.
 
     The values are templates: see http/variables.py. With `only_on_success`, responses other than
-    2xx and 304 stay as they are.
+    2xx and 304 get the edits in `otherwise`, or else stay as they are.
     """
 
     set: tuple[tuple[str, str], ...] = ()
     add: tuple[tuple[str, str], ...] = ()
     remove: tuple[str, ...] = ()
     only_on_success: bool = False
+    otherwise: HeadEdits | None = None
 
 
 @dataclass(frozen=True, slots=True)

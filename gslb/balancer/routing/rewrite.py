@@ -7,6 +7,7 @@ validation rejects the names in `UNTOUCHABLE_…`. Those of the last kind can be
 
 import re
 from collections.abc import Collection
+from dataclasses import replace
 from typing import Any
 
 from gslb.balancer.routing.normal_path import normal_path
@@ -144,6 +145,7 @@ def without_fields(edits: HeadEdits, names: Collection[str]) -> HeadEdits:
         tuple(field for field in edits.set if is_kept(field[0])),
         tuple(field for field in edits.add if is_kept(field[0])),
         tuple(filter(is_kept, edits.remove)),
+        edits.only_on_success,
     )
 
 
@@ -153,8 +155,8 @@ def is_success(status: int) -> bool:
 
 
 def for_any_status(edits: HeadEdits | None) -> HeadEdits | None:
-    """Return the edits, unless they are only for successes."""
-    return None if edits is None or edits.only_on_success else edits
+    """Return the edits without those that are only for successes."""
+    return edits.otherwise if edits is not None and edits.only_on_success else edits
 
 
 def combined_edits(for_all: HeadEdits | None, own: HeadEdits | None) -> HeadEdits | None:
@@ -163,6 +165,23 @@ def combined_edits(for_all: HeadEdits | None, own: HeadEdits | None) -> HeadEdit
         return for_all or own
     first = without_fields(for_all, (*dict(own.set), *own.remove))
     return HeadEdits(first.set + own.set, first.add + own.add, first.remove + own.remove)
+
+
+def inherited_edits(of_service: HeadEdits, own: HeadEdits) -> HeadEdits:
+    """Return the edits of a service and of one of its routes as one. Each keeps its `when`."""
+
+    def merged(first: HeadEdits | None, second: HeadEdits | None) -> HeadEdits | None:
+        if first is not None and second is not None:
+            # A route that repeats its service's `add` must not send the field twice.
+            first = replace(first, add=without_fields(first, dict(second.add)).add)
+        return combined_edits(first, second)
+
+    on_success = merged(of_service, own)
+    assert on_success is not None
+    otherwise = merged(for_any_status(of_service), for_any_status(own))
+    if otherwise == on_success:
+        return on_success
+    return replace(on_success, only_on_success=True, otherwise=otherwise)
 
 
 def own_response_edits(

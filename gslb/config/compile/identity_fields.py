@@ -41,9 +41,9 @@ def _copies(route: RouteSection, fields: Sequence[str]) -> Iterator[str]:
 
     Authorization and Cookie don't count. A server verifies them, and the clients of open routes need them.
     """
-    edits = route.request_headers
+    edits = route.request_edits
     variables = [canonical(f"{{header:{name}}}".encode()) for name in fields]
-    for name, template in (*edits.set.items(), *edits.add.items()) if edits else ():
+    for name, template in (*edits.set, *edits.add) if edits else ():
         is_copy = any(variable in canonical(template.encode()) for variable in variables)
         if is_copy and name.lower() not in ("authorization", "cookie"):
             yield name

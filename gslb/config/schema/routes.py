@@ -265,6 +265,29 @@ class ResponseHeadersSection(HeadersSection):
         return replace(super().rule(), only_on_success=self.when == "success")
 
 
+class _InheritingSection(Section):
+    skip_inherited: Annotated[tuple[FieldName, ...], Strict(False), MaxLen(FIELDS_MAX)] | None = (
+        Field(
+            None,
+            description=(
+                "in the route of a service: the fields for which the service's rules don't apply; "
+                "`[]` confirms that all apply"
+            ),
+        )
+    )
+
+
+class RouteRequestHeadersSection(_InheritingSection, HeadersSection):
+    """Changes of the header fields of a route's requests."""
+
+
+class RouteResponseHeadersSection(_InheritingSection, ResponseHeadersSection):
+    """Changes of the header fields of a route's responses."""
+
+
+type RouteHeadersSection = RouteRequestHeadersSection | RouteResponseHeadersSection
+
+
 def _validate_edits(untouchable: frozenset[str]) -> AfterValidator:
     """Create a validator that refuses edits of the headers that only the proxy may set."""
 
@@ -277,7 +300,8 @@ def _validate_edits(untouchable: frozenset[str]) -> AfterValidator:
     return AfterValidator(validate)
 
 
-RequestHeaders = Annotated[HeadersSection, _validate_edits(UNTOUCHABLE_REQUEST)]
+RequestHeaders = Annotated[RouteRequestHeadersSection, _validate_edits(UNTOUCHABLE_REQUEST)]
+RouteResponseHeaders = Annotated[RouteResponseHeadersSection, _validate_edits(UNTOUCHABLE_RESPONSE)]
 ResponseHeaders = Annotated[ResponseHeadersSection, _validate_edits(UNTOUCHABLE_RESPONSE)]
 # For responses that are never a success
 OwnResponseHeaders = Annotated[HeadersSection, _validate_edits(UNTOUCHABLE_RESPONSE)]
@@ -370,7 +394,7 @@ class RouteSettings(Section):
     request_headers: RequestHeaders | None = Field(
         None, description="changes of the request's header fields"
     )
-    response_headers: ResponseHeaders | None = Field(
+    response_headers: RouteResponseHeaders | None = Field(
         None, description="changes of the response's header fields"
     )
     cors: Cors | None = Field(
@@ -441,6 +465,14 @@ class RouteSettings(Section):
     def access(self) -> AccessPolicy:
         auth = None if self.auth is None else self.auth.rule()
         return AccessPolicy(access_rule(self.allow, self.deny), self.requires_certificate, auth)
+
+    @property
+    def request_edits(self) -> HeadEdits | None:
+        return None if self.request_headers is None else self.request_headers.rule()
+
+    @property
+    def response_edits(self) -> HeadEdits | None:
+        return None if self.response_headers is None else self.response_headers.rule()
 
     @property
     def sign_on(self) -> ForwardAuthSection | None:

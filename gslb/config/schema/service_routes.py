@@ -5,14 +5,16 @@ from typing import Annotated, Any
 from annotated_types import MaxLen, MinLen
 from pydantic import Field, InstanceOf
 
+from gslb.balancer.routing.rewrite import inherited_edits, without_fields
 from gslb.config.schema.region import ROUTES_MAX
 from gslb.config.schema.routes import (
     KEYS_FOR_POOL_ROUTES,
     RespondSection,
+    RouteHeadersSection,
     RouteSection,
     RouteSettings,
 )
-from gslb.model import AccessPolicy
+from gslb.model import AccessPolicy, HeadEdits
 
 # These keys of a service add to those of its routes, and no route can replace them.
 _ADDED = "allow", "deny"
@@ -35,14 +37,36 @@ class ServiceRoute(ServiceRouteSection):
     Attributes:
         service: The name of the service.
         service_access: What the service demands on all routes. `access` includes it.
+        service_request_edits: The service's `request_headers`, if the route has its own, too.
+            `request_edits` has both.
+        service_response_edits: The same for `response_headers`.
     """
 
     service: str
     service_access: InstanceOf[AccessPolicy] = AccessPolicy()
+    service_request_edits: InstanceOf[HeadEdits] | None = None
+    service_response_edits: InstanceOf[HeadEdits] | None = None
 
     @property
     def access(self) -> AccessPolicy:
         return super().access.within(self.service_access)
+
+    @property
+    def request_edits(self) -> HeadEdits | None:
+        return _merged(self.service_request_edits, self.request_headers)
+
+    @property
+    def response_edits(self) -> HeadEdits | None:
+        return _merged(self.service_response_edits, self.response_headers)
+
+
+def _merged(of_service: HeadEdits | None, section: RouteHeadersSection | None) -> HeadEdits | None:
+    if section is None:
+        return None
+    is_empty = not (section.set or section.add or section.remove) and section.skip_inherited is None
+    if of_service is None or is_empty:  # `{}` means no rules at all
+        return section.rule()
+    return inherited_edits(without_fields(of_service, section.skip_inherited or ()), section.rule())
 
 
 class NoRoute(ServiceRoute):
@@ -57,7 +81,8 @@ class HttpSection(RouteSettings):
     """The routes of a service, for all its regions: see docs/howto/site-routes.md.
 
     The other keys apply to each route that doesn't have the same key. But `allow`, `deny` and
-    `client_certificate: required` always apply, and `error_pages` are replaced one by one.
+    `client_certificate: required` always apply. `error_pages` are replaced one by one, and
+    `request_headers` and `response_headers` field by field.
     """
 
     routes: Annotated[tuple[ServiceRouteSection, ...], MinLen(1), MaxLen(ROUTES_MAX)] = Field(
@@ -77,6 +102,8 @@ class HttpSection(RouteSettings):
                 **dict[str, Any](route, **self._inherited_by(route), match=route.match.on(service)),
                 service=service,
                 service_access=access,
+                service_request_edits=self.request_edits if route.request_headers else None,
+                service_response_edits=self.response_edits if route.response_headers else None,
             )
             for route in self.routes
         )

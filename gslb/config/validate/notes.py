@@ -18,6 +18,7 @@ from gslb.config.validate.access_notes import access_notes
 from gslb.config.validate.child_zones import missing_ds_notes
 from gslb.config.validate.failover_notes import failover_notes
 from gslb.config.validate.guard_notes import guard_notes
+from gslb.config.validate.headers import header_notes
 from gslb.config.validate.other_hosts import other_host_notes
 from gslb.config.validate.region_notes import region_notes
 from gslb.config.validate.route_differences import route_notes
@@ -121,6 +122,7 @@ def all_notes(config: Config) -> list[Remark]:
         *route_notes(config, tables),
         *region_notes(config),
         *service_route_notes(config),
+        *header_notes(config),
         *other_host_notes(config, plan),
         *forwarding_notes(config),
         *mode_notes(config),

@@ -23,6 +23,8 @@ EXCLUDED = {
     "listen.tls.certificates.passphrase_file": "it only matters while the key is read",
     "pools.tls.passphrase_file": "it only matters while the key is read",
     "routes.rewrite_location": "it only omits steps, so that a Location stays as it is",
+    "routes.request_headers.skip_inherited": "it only omits rules of a service from the Plan",
+    "routes.response_headers.skip_inherited": "it only omits rules of a service from the Plan",
     "pools.health.port": "it changes where the prober connects, and nothing about a request",
     "pools.health.tls": "it changes how the prober connects, and nothing about a request",
     "pools.health.shed_load": "it only makes servers count as full, and needs an overload",
