@@ -5,7 +5,7 @@ redirects. `{header:NAME}`, `{cookie:NAME}` and `{query:NAME}` are written like 
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from operator import attrgetter
 from string import Formatter
 
@@ -50,7 +50,13 @@ _PLAIN: dict[str, _Lookup] = {
     "request_id": attrgetter("request_id"),
     "region": lambda request: request.region.encode(),
 }
-_BY_NAME = {"header": Request.header, "cookie": Request.cookie, "query": Request.query}
+_BY_NAME = {
+    "header": Request.header,
+    # With single sign-on, this spelling tells `gslb check` that no verified field is meant.
+    "client_header": Request.header,
+    "cookie": Request.cookie,
+    "query": Request.query,
+}
 VARIABLES = (*_PLAIN, *(f"{kind}:NAME" for kind in _BY_NAME))
 
 
@@ -102,13 +108,20 @@ class HeaderTemplate:
         return value.translate(_CONTROL_TO_SPACE).strip(b" ")
 
 
+def header_variables(template: str) -> Iterator[tuple[str, str]]:
+    """Yield the kind and the name of each variable in a valid template that reads a header."""
+    for _, kind, name, _ in Formatter().parse(template):
+        if name and kind in ("header", "client_header"):
+            yield kind, name
+
+
 def compile_variable(variable: str) -> _Lookup:
     """Return the function that finds a variable's value, which may have any bytes.
 
     Raises:
         ValueError: An UnknownVariable or a ForgeableVariable.
     """
-    if variable.lower().replace("_", "-").startswith("header:client-cert"):
+    if variable.lower().replace("_", "-").removeprefix("client-").startswith("header:client-cert"):
         raise ForgeableVariable
     kind, _, name = variable.partition(":")
     if kind in _PLAIN and not name:

@@ -13,6 +13,7 @@ from gslb.config.files.zone_names import hosts_matching
 from gslb.config.schema.routes import RouteSection
 from gslb.config.schema.service_routes import ServiceRoute
 from gslb.http.request import host_name
+from gslb.http.variables import header_variables
 
 _Key = tuple[str, str]  # a kind of relation between routes, and a name
 
@@ -42,9 +43,9 @@ def _copies(route: RouteSection, fields: Sequence[str]) -> Iterator[str]:
     Authorization and Cookie don't count. A server verifies them, and the clients of open routes need them.
     """
     edits = route.request_edits
-    variables = [canonical(f"{{header:{name}}}".encode()) for name in fields]
+    names = {canonical(name.encode()) for name in fields}
     for name, template in (*edits.set, *edits.add) if edits else ():
-        is_copy = any(variable in canonical(template.encode()) for variable in variables)
+        is_copy = any(canonical(one.encode()) in names for _, one in header_variables(template))
         if is_copy and name.lower() not in ("authorization", "cookie"):
             yield name
 

@@ -1,15 +1,19 @@
 """Checks the header rules of routes, and that no route trusts a field which its client has written."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 
 from gslb.balancer.routing.rewrite import canonical, for_any_status
 from gslb.common.remarks import Remark
+from gslb.config.compile.identity_fields import identity_fields
 from gslb.config.files.source import RouteList, Source, all_route_lists
+from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
-from gslb.config.schema.plugins import suggest
+from gslb.config.schema.plugins import KeyPath, suggest
 from gslb.config.schema.region import RegionFile
 from gslb.config.schema.routes import RouteHeadersSection, RouteSettings
+from gslb.config.validate.guards import REMEDY_VERSION
+from gslb.http.variables import header_variables
 from gslb.model import HeadEdits
 
 
@@ -17,6 +21,14 @@ def check_headers(main: Source[ClusterFile], regions: Sequence[Source[RegionFile
     """Report these errors in a configuration that has no others."""
     for written in all_route_lists(main, regions):
         _check_skipped(written)
+    reported: set[Hashable] = set()  # the regions of a service share its routes
+    for source in regions:
+        if source.balancer is not None:
+            routes = source.balancer.routes
+            fields = identity_fields(routes, [one.match.hosts for one in routes])
+            by_route = dict(zip(map(id, routes), fields, strict=True))
+            for written in source.route_lists:
+                _check_templates(written, by_route, reported)
 
 
 def _sections(part: RouteSettings) -> dict[str, RouteHeadersSection]:
@@ -42,6 +54,46 @@ def _check_skipped(written: RouteList) -> None:
                         f"no rule for {name} is inherited from a service's `{key}`",
                         suggest(name, inherited) if inherited else "remove it",
                     )
+
+
+def _check_templates(
+    written: RouteList, identity: Mapping[int, Sequence[str]], reported: set[Hashable]
+) -> None:
+    """Report the variables that pass on a client's field where servers expect a verified one.
+
+    Args:
+        written: The routes.
+        identity: The identity fields of each route, by its id.
+        reported: The errors so far.
+    """
+    for index, route in enumerate(written.routes):
+        verified = {canonical(name.encode()) for name in identity[id(route)]}
+        edits = route.request_edits if verified or route.sign_on else None
+        own = (written.http.routes[index] if written.http else route).request_headers
+        for key, rules in (("set", edits.set), ("add", edits.add)) if edits else ():
+            for field, template in rules:
+                is_own = own is not None and getattr(own, key).get(field) == template
+                path = *(written.path_of(index) if is_own else written.path), "request_headers"
+                for kind, name in header_variables(template):
+                    error = written.document.file, path, field, kind, name
+                    is_verified = canonical(name.encode()) in verified
+                    if is_verified != (kind == "header") and error not in reported:
+                        reported.add(error)
+                        _report_variable(written.document, (*path, key, field), kind, name)
+
+
+def _report_variable(document: Document, path: KeyPath, kind: str, name: str) -> None:
+    if kind == "client_header":
+        message = f"single sign-on removes the client's {name}"
+        document.add_at(path, message, f"write {{header:{name}}} for the verified value")
+        return
+    document.tolerate(
+        path,
+        f"{{header:{name}}} is whatever the client sends, because single sign-on doesn't set it",
+        f"add {name} to `auth.forward.headers`, or write {{client_header:{name}}} if you mean "
+        "the client's value",
+        remedy_version=REMEDY_VERSION,
+    )
 
 
 def header_notes(config: Config) -> Iterator[Remark]:

@@ -3,7 +3,16 @@
 import pytest
 
 from gslb.config.validate.notes import notes
-from tests.support.config.guarded_files import WWW, config_of, errors_of, files, site, to
+from tests.support.config.guarded_files import (
+    NO_LOGIN,
+    SIGN_ON,
+    WWW,
+    config_of,
+    errors_of,
+    files,
+    site,
+    to,
+)
 
 HSTS = {"Strict-Transport-Security": "max-age=60"}
 
@@ -34,3 +43,47 @@ def test_only_an_inherited_rule_can_be_skipped():
     route = to() | {"request_headers": {"skip_inherited": ["A"]}}
     [error] = errors_of(files(west={"routes": [route]}))
     assert "no rule for A is inherited" in error.message
+
+
+LISTED = {"auth": {"forward": SIGN_ON["auth"]["forward"] | {"headers": ["X-Email"]}}}
+
+
+def passing_on(template, key="set"):
+    return {"request_headers": {key: {"X-Webauth": template}}}
+
+
+@pytest.mark.parametrize(
+    "http",
+    [
+        site(**SIGN_ON, **passing_on("{header:X-Groups}")),
+        site(to(path="/a"), **LISTED, **passing_on("{header:X-Email} {header:X-Groups}")),
+        site(to(path="/a") | passing_on("{header:X-Groups}", "add"), **LISTED),
+        site(to(path="/a") | NO_LOGIN | passing_on("{header:X-Groups}"), **LISTED),
+    ],
+)
+def test_a_field_that_sign_on_does_not_set_is_one_error_that_nodes_tolerate(http):
+    texts = files(http, east={})
+    [error] = errors_of(texts)
+    assert "{header:X-Groups} is whatever the client sends" in error.message
+    assert b"{header:X-Groups}" in texts["gslb.yaml"].splitlines()[error.line - 1]
+    assert config_of(texts)
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        LISTED | passing_on("{header:x-email}"),
+        LISTED | passing_on("{client_header:X-Groups}"),
+        LISTED | passing_on("{{header:X-Groups}}"),
+        LISTED | {"response_headers": {"set": {"X-Echo": "{header:Origin}"}}},
+        passing_on("{header:X-Groups}"),
+    ],
+)
+def test_a_verified_field_and_one_that_is_meant_to_be_the_clients_are_valid(keys):
+    assert errors_of(files(site(**keys))) == []
+
+
+@pytest.mark.parametrize("name", ["X-Email", "Client-Cert"])
+def test_the_client_has_no_value_for_a_verified_field(name):
+    [error] = errors_of(files(site(**LISTED, **passing_on(f"{{client_header:{name}}}"))))
+    assert "client" in error.message
