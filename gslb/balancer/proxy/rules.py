@@ -157,6 +157,8 @@ class Rules:
         checks = tuple(self._checks(_NOT_FOUND))
         self._no_route = self._not_found(checks)
         self._unmatched = self._not_found(checks, self._leave_in_drain, self._restrict_client)
+        names = {name for one in balancer.routes if one.conditional for name in one.identity_fields}
+        self._unmatched.config = replace(_NOT_FOUND, identity_fields=tuple(sorted(names)))
 
     def _foreign_route(self, balancer: Balancer, secrets: Sequence[bytes]) -> CompiledRoute:
         """Return the route of regions/boundary.py. Only the balancer's own access rule applies."""

@@ -1,11 +1,13 @@
 """Compiles the front door's proxy, whose servers are regions."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import cache
 
+from gslb.balancer.routing.router import RoutesByHost
 from gslb.config.compile.balancer import compile_routes
+from gslb.config.compile.identity_fields import identity_fields
 from gslb.config.compile.region_failover import region_pool, region_server
 from gslb.config.compile.region_names import authorities, direct_addresses
 from gslb.config.schema.cluster import FrontDoorSection
@@ -62,10 +64,11 @@ def compile_forwarding(
         )
         retries = replace(pool.retries, attempts=1)  # steering picks the next region, not the pool
         pools.append(replace(pool, retries=retries))
+    identity = _identity_by_service(config, regions, services) if modes else {}
     upgrades = (protocol for section in config.balancers.values() for protocol in section.upgrades)
     balancer = Balancer(
         region="",
-        routes=_routes(services[name] for name in modes),
+        routes=_routes((services[name] for name in modes), identity),
         pools={pool.name: pool for pool in pools},
         timeouts=frontdoor_timeouts(config, door),
         buffers=door.buffers,
@@ -99,6 +102,27 @@ def compile_forwarding(
         service_pages,
         frozenset(_never_redirected(config, modes)),
     )
+
+
+def _identity_by_service(
+    config: Config, regions: Mapping[str, Region], services: Mapping[str, Service]
+) -> dict[str, set[str]]:
+    """Return the identity fields of all routes that a service has in any region."""
+    fields = defaultdict[str, set[str]](set)
+    for name, section in config.services.items():
+        # These count even if no region has a balancer of gslb.
+        if section.http is not None and section.http.has_sign_on:
+            own = section.http.routes_for(name)
+            fields[name].update(*identity_fields(own, [one.match.hosts for one in own]))
+    for region, balancer in config.balancers.items():
+        if not any(one.sign_on for one in balancer.routes):
+            continue
+        routes = compile_routes(balancer.routes, regions[region], services)
+        by_host = RoutesByHost(routes)
+        for name, section in config.services.items():
+            for host in (name, *section.aliases) if region in section.regions else ():
+                fields[name].update(*(routes[i].identity_fields for i in by_host.reachable(host)))
+    return fields
 
 
 def _never_redirected(config: Config, modes: Mapping[str, FrontDoorMode]) -> Iterator[str]:
@@ -190,14 +214,15 @@ def all_timeouts(balancer: BalancerSection) -> list[Timeouts]:
     return [balancer.timeouts, *map(balancer.timeouts.overridden_by, own)]
 
 
-def _routes(services: Iterable[Service]) -> tuple[Route, ...]:
+def _routes(services: Iterable[Service], identity: Mapping[str, set[str]]) -> tuple[Route, ...]:
     """Return routes that match like `Plan.service_of`: exact hosts, then the longest wildcard."""
     exact = []
     wildcards = []
     for service in services:
-        pool = Forwarding.pool_of(service.name)
+        fields = tuple(sorted(identity.get(service.name, ())))
+        route = Route(Forwarding.pool_of(service.name), identity_fields=fields)
         names = (service.name, *service.aliases)
         if hosts := tuple(name for name in names if name[0] != "*"):
-            exact.append(Route(pool, hosts))
-        wildcards += [Route(pool, (name,)) for name in names if name[0] == "*"]
+            exact.append(replace(route, hosts=hosts))
+        wildcards += [replace(route, hosts=(name,)) for name in names if name[0] == "*"]
     return *exact, *sorted(wildcards, key=lambda route: -len(route.hosts[0]))

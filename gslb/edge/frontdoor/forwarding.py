@@ -20,6 +20,7 @@ from itertools import chain
 from typing import cast
 
 from gslb.balancer.primary_wait import FAILOVER_LAG_S, RETRY_DELAY_S
+from gslb.balancer.proxy.auth.identity import filter_trailers, unverifiable_fields, without_identity
 from gslb.balancer.proxy.connection import Connection, HeldConnection
 from gslb.balancer.proxy.exchange import (
     CompiledRoute,
@@ -375,6 +376,8 @@ class ForwardingRules(Rules):
             return refusal
 
         exchange.admitted()
+        if names := exchange.route.config.identity_fields:  # before the body is buffered
+            filter_trailers(exchange, unverifiable_fields(names))
         if not proxy.limit.max_rate or proxy.limit.admits(self._runtime.now):
             return None
         self._runtime.limit_log.reached(BuiltinLimit.FORWARD_RATE)
@@ -409,8 +412,11 @@ class ForwardingRules(Rules):
         )
         request = exchange.request
         secret = self._proxy.world.plan.session_secret
+        message = request.message
+        if exchange.route.config.identity_fields:
+            message = without_identity(exchange, message)
         request.edited(
-            region_hop.sign(request.message, region_hop.EDGE, client, secret, self._runtime.wall_s)
+            region_hop.sign(message, region_hop.EDGE, client, secret, self._runtime.wall_s)
         )
 
     # Redirects

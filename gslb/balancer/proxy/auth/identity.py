@@ -8,6 +8,7 @@ from gslb.http.chunked import ChunkDecoder
 from gslb.http.forwarding import is_chunked, split_message
 from gslb.model import HeadEdits
 
+CREDENTIALS = "authorization", "cookie"
 SETS_MAX = 1024  # cached expressions; the names come from the configuration
 
 
@@ -40,6 +41,27 @@ def set_identity(exchange: HttpExchange, names: tuple[str, ...], lines: bytes) -
         return b"%b%b\r\n" % (remove(old)[:-2], lines)
 
     exchange.identified(replaced(exchange.head), replaced(head) + body)
+
+
+def without_identity(exchange: HttpExchange, message: bytes) -> bytes:
+    """Return a request for another region without the identity fields of its route.
+
+    That region's balancer may not be gslb's, or may lack the login, and would pass them on.
+    """
+    names = unverifiable_fields(exchange.route.config.identity_fields)
+    if not names:
+        return message
+    head, body = split_message(message)
+    if is_chunked(head):
+        filter_trailers(exchange, names)
+        body = _without_trailers(body, names)
+    return removal_of(names).apply(head) + body
+
+
+@lru_cache(SETS_MAX)
+def unverifiable_fields(names: tuple[str, ...]) -> tuple[str, ...]:
+    """Leave out the client's credentials, which the login of the other region has yet to check."""
+    return tuple(name for name in names if name.lower() not in CREDENTIALS)
 
 
 def _without_trailers(chunks: bytes, names: tuple[str, ...]) -> bytes:

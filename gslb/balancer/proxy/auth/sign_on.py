@@ -5,7 +5,7 @@ from functools import lru_cache, partial
 from http import HTTPStatus
 from urllib.parse import quote
 
-from gslb.balancer.proxy.auth.identity import SETS_MAX, removal_of
+from gslb.balancer.proxy.auth.identity import CREDENTIALS, SETS_MAX, removal_of
 from gslb.balancer.proxy.exchange import Challenge, HttpExchange, LoginAdmission, OwnResponse
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.routing.rewrite import HeaderEdits
@@ -19,7 +19,6 @@ _OF_BODY = "content-length", "content-type", "content-encoding", "expect", "trai
 # Sign-on services decide by these, and take them for ours. Even a trusted proxy may have passed on
 # those of its client.
 _OF_PROXY = "forwarded", "x-real-ip", "x-original-method", "x-original-uri", "x-original-url"
-_CREDENTIALS = "authorization", "cookie"
 _NOT_ASKED_WITH = *_OF_BODY, *_OF_PROXY, *map(bytes.decode, HOP_BY_HOP)
 _remove_forwarded = re.compile(rb"\n(?i:x-forwarded-)[^\n]*+").sub
 _DESCRIPTION = "".join(f"{name}: %b\r\n" for name in SUBREQUEST_FIELDS).encode()
@@ -32,7 +31,7 @@ def question(auth: ForwardAuth, exchange: HttpExchange, reserved: tuple[str, ...
 
     Authorization and Cookie stay even then, because they hold what is to be checked.
     """
-    removed = *_NOT_ASKED_WITH, *(name for name in reserved if name.lower() not in _CREDENTIALS)
+    removed = *_NOT_ASKED_WITH, *(name for name in reserved if name.lower() not in CREDENTIALS)
     head = removal_of(removed).apply(split_message(exchange.as_received)[0])
     client = address_text(exchange.client)
     return _QUESTION % (

@@ -3,6 +3,7 @@
 http/region_hop.py has its format. The edges' front doors send the same field.
 """
 
+from gslb.balancer.proxy.auth.identity import without_identity
 from gslb.balancer.proxy.exchange import HttpExchange
 from gslb.balancer.proxy.regions.facts import RequestSite
 from gslb.balancer.proxy.runtime import Runtime
@@ -52,7 +53,7 @@ class HopSigner:
     ) -> bytes:
         """Return the request for another region, with the signed hop field."""
         runtime = self._runtime
-        request = exchange.as_received
+        request = without_identity(exchange, exchange.as_received)
         host = site.public_name.encode() if site.public_name else b""
         if site.is_by_route:
             client = client._replace(service=site.service)
