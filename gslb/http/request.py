@@ -72,6 +72,10 @@ class Request:
         """The target without its query."""
         return self.target.partition(b"?")[0]
 
+    def verified_address(self) -> bytes:
+        """Return the address for access rules. It is empty or 0.0.0.0 if the client is unknown."""
+        return self.address
+
     def query(self, name: bytes) -> bytes | None:
         """Return the first value of a query parameter, not decoded, or None."""
         query = b"&" + self.target.partition(b"?")[2]

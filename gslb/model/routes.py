@@ -2,15 +2,16 @@
 
 import math
 import re
-from collections.abc import Container
-from dataclasses import dataclass, fields
+from collections.abc import Collection, Container
+from dataclasses import dataclass, field, fields
 from enum import IntEnum, auto
+from hashlib import blake2b
 from typing import Annotated, Literal
 
 from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import Strict
 
-from gslb.model.access import OPEN, AccessPolicy
+from gslb.model.access import OPEN, AccessPolicy, NetworkSet
 from gslb.model.cors import CorsRule
 from gslb.model.keys import Hint, NullIs, WrittenAs, doc, fitting, or_keyword
 from gslb.model.types import LongTime, Name, ShortTime
@@ -104,16 +105,35 @@ class RouteTimeouts:
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """A condition for a header field (`name` in lower case), a query parameter or the listener.
+    """A condition for a header field (`name` in lower case), a parameter, listener or client.
 
     ``text`` is the value, its prefix, or a regular expression for the whole value. It is empty for
-    "present" and "absent". A listener has only a name, and the kind "present".
+    "present" and "absent". A listener has only a name, and the kind "present". So has a client,
+    whose name is a digest of its `networks`, because a long list would be slow to hash and compare.
     """
 
-    source: Literal["header", "query", "listener"]
+    source: Literal["header", "query", "listener", "client"]
     name: str
     kind: Literal["exact", "present", "absent", "prefix", "regex"]
     text: str = ""
+    networks: NetworkSet = field(default=NetworkSet(), compare=False, repr=False)
+
+    @classmethod
+    def of_client(cls, networks: NetworkSet) -> Condition:
+        digest = blake2b(repr(networks.bounds).encode(), digest_size=16).hexdigest()
+        return cls("client", digest, "present", networks=networks)
+
+    @property
+    def is_field(self) -> bool:
+        """Whether it is for a header or a parameter, and so for something that clients choose."""
+        return self.source in ("header", "query")
+
+    def follows_from(self, others: Collection[Condition]) -> bool:
+        """Return whether it holds whenever all of some conditions do."""
+        return self in others or (
+            self.source == "client"
+            and any(o.source == "client" and self.networks.includes(o.networks) for o in others)
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -261,7 +281,7 @@ class Route:
         path: The path to match, or "" for any. A final ``*`` makes it a prefix, others a glob.
         pattern: A regular expression for the whole path, used instead of ``path``.
         methods: The methods to match, or () for any.
-        conditions: Tests of header fields, query parameters and the listener. All must pass.
+        conditions: Tests of header fields, parameters, the listener and the client. All must pass.
         action: What happens instead of sending the request to ``pool``.
         forward_host: The Host that servers get, or "" to keep the client's.
         limits: The names of the limits that its requests must pass.
@@ -305,6 +325,11 @@ class Route:
     def listener(self) -> str:
         """The name of the listeners that it matches, or "" for any."""
         return next((one.name for one in self.conditions if one.source == "listener"), "")
+
+    @property
+    def client(self) -> Condition | None:
+        """Its condition for the client's address, if it has one."""
+        return next((one for one in self.conditions if one.source == "client"), None)
 
     @property
     def refuses_all(self) -> bool:

@@ -56,7 +56,6 @@ from gslb.balancer.sessions.stickiness import CookieStickiness, RemoteSession
 from gslb.errors import HttpError
 from gslb.http.client_address import NOBODY, client_key, parse_address
 from gslb.http.compression import Compression, coded_head, not_modified_head
-from gslb.http.region_hop import is_check
 from gslb.model import Balancer, Buffering, BuiltinLimit, Respond, Route, Split
 from gslb.model.server_address import unix_path
 from gslb.model.units import split_host_port
@@ -388,13 +387,7 @@ def _has_sessions(pools: Iterable[ProxyPool]) -> bool:
 
 
 def _verify_client(exchange: HttpExchange) -> None:
-    """Set the client's address for access rules and exemptions, unless it is unknown.
-
-    It is unknown if a node's signature or a trusted proxy's report is invalid. Their own addresses
-    must not count instead, because these are often in an allowed network.
-    """
-    if not exchange.has_invalid_signature or is_check(exchange.specials):
-        exchange.client_verified(parse_address(exchange.reported_address().decode()) or NOBODY)
+    exchange.client_verified(parse_address(exchange.verified_address().decode()) or NOBODY)
 
 
 def _check_access(access: AccessControl, exchange: HttpExchange) -> Refusal | None:

@@ -3,6 +3,9 @@
 A request must pass the rule of the balancer, that of its route, and those of the other routes to
 which a server may think that it belongs (possible_routes.py). If one of those responds with a client
 error, it counts as a rule that denies everyone.
+
+An unknown client matches no `client`, and anybody can become unknown by sending a wrong signature. So
+that this avoids no guard, it is refused wherever a guarded route with `client` might have applied.
 """
 
 from collections.abc import Callable, Sequence
@@ -30,6 +33,10 @@ def trusts_listener(route: Route, request: Request) -> bool:
     Another listener than that of the route may trust other authorities.
     """
     return not route.conditions or route.listener in ("", request.listener)
+
+
+def _for_any_client(route: Route) -> Route:
+    return replace(route, conditions=tuple(o for o in route.conditions if o.source != "client"))
 
 
 class _ClosedPaths:
@@ -76,7 +83,15 @@ class AccessControl:
         has_logins: Whether any route has `auth`. Then the requests of the others may need it, too.
     """
 
-    __slots__ = ("_closed", "_for_all", "_possible", "_secrets", "_with_logins", "has_logins")
+    __slots__ = (
+        "_by_client",
+        "_closed",
+        "_for_all",
+        "_possible",
+        "_secrets",
+        "_with_logins",
+        "has_logins",
+    )
 
     def __init__(self, balancer: Balancer, secrets: Sequence[bytes]) -> None:
         routes = balancer.routes
@@ -92,6 +107,13 @@ class AccessControl:
         self._possible = possible(lambda route: route.access.may_refuse or route.refuses_all)
         self._with_logins = possible(lambda route: route.access.auth is not None)
         self.has_logins = self._with_logins is not None
+
+        by_client = [_for_any_client(one) for one in routes if one.client and one.is_restricted]
+        self._by_client = (
+            PossibleRoutes(by_client, lambda _: True, implicit_guards(by_client))
+            if by_client
+            else None
+        )
 
     def logins(self, route: Route, request: Request) -> list[Auth]:
         """Return the logins that a request needs, each once, beginning with that of its own route.
@@ -148,6 +170,9 @@ class AccessControl:
         denial = None
         if self._for_all is not None and not self._for_all.permits(client):
             denial = AccessDenial("forbidden", None)
+        elif self._by_client is not None and client.is_unspecified:
+            avoided = self._by_client.beside(None, request)
+            denial = AccessDenial("forbidden", avoided[0]) if avoided else None
         for one in routes:
             if not one.access.may_refuse:
                 continue

@@ -33,9 +33,8 @@ def announced_request(request: Request) -> Request | None:
     method = request.header(b"access-control-request-method")
     if not method:
         return None
-    return Request(
-        method, request.host, request.target, request.head, request.address, request.listener
-    )
+    address = request.verified_address()
+    return Request(method, request.host, request.target, request.head, address, request.listener)
 
 
 class _Routed(Protocol):

@@ -14,8 +14,9 @@ from typing import Any, NamedTuple
 
 from gslb.balancer.routing.normal_path import normal_path
 from gslb.common.patterns import PatternSet, compile_pattern, glob_pattern, is_glob
+from gslb.http.client_address import parse_address
 from gslb.http.request import Request, host_name
-from gslb.model import Condition, Route
+from gslb.model import Condition, NetworkSet, Route
 
 HOSTS_MAX = 1024  # in the cache of a Router. Clients choose the Host, of at most 261 bytes
 
@@ -30,6 +31,11 @@ class _Fields(dict[_Field, bytes | None]):
 
     def __init__(self, request: Request) -> None:
         self.request = request
+
+    def is_from(self, networks: NetworkSet) -> bool:
+        """Return whether the client is in these networks. An unknown one is in none."""
+        client = parse_address(self.request.verified_address().decode())
+        return client is not None and client in networks and not client.is_unspecified
 
     def __missing__(self, field: _Field) -> bytes | None:
         source, name = field
@@ -316,6 +322,8 @@ def _compile_condition(condition: Condition) -> Test:
     """Compile a condition into a test of a request."""
     if condition.source == "listener":
         return lambda fields: fields.request.listener == condition.name
+    if condition.source == "client":
+        return lambda fields: fields.is_from(condition.networks)
 
     field = _field(condition)
     matches = _compile_value_test(condition)

@@ -124,4 +124,7 @@ class RequestOutcome:
             return set()
         if other.refused_by is not None:
             return {"respond" if other.refused_by.refuses_all else "client_certificate"}
-        return self.demands.within(balancer).lacks(other.demands)
+        demands = self.demands.within(balancer)
+        if self.route is not None and (client := self.route.client):  # no others get this outcome
+            demands = demands.within(AccessRule(client.networks))
+        return demands.lacks(other.demands)

@@ -2,17 +2,19 @@
 
 The first attempt is the simplest request with the paths and the conditions of these routes. If the
 router gives that to another route, the next attempts each avoid one thing which that route matches:
-its path, its methods, or one of its conditions.
+its path, its methods, its clients, or one of its conditions.
 """
 
 import re
 from collections.abc import Callable, Sequence
+from functools import reduce
+from ipaddress import ip_address
 from typing import NamedTuple
 
 from gslb.common.pattern_examples import example
 from gslb.config.requests.paths import ANY_PATH, Paths, common_path
 from gslb.http.request import Request
-from gslb.model import Condition, Listener, Route
+from gslb.model import AccessRule, Condition, Listener, NetworkSet, Route
 
 ATTEMPTS_MAX = 64  # one is usually enough, and each route that is in the way adds a few
 _METHODS = "GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS", "OTHER"
@@ -28,13 +30,14 @@ class Field(NamedTuple):
 
 
 class Sample(NamedTuple):
-    """A request that stands for its class. Its host is "" for any that no route names."""
+    """A request that stands for its class. Its host and its client are "" for any that no route names."""
 
     host: str
     listener: Listener
     path: str = "/"
     method: str = "GET"
     fields: tuple[Field, ...] = ()
+    client: str = ""
 
     @property
     def target(self) -> str:
@@ -46,7 +49,9 @@ class Sample(NamedTuple):
         lines = [f"{one.name}: {one.value}" for one in self.fields if one.source == "header"]
         head = "\r\n".join((f"{self.method} {target} HTTP/1.1", *lines, "", "")).encode("latin-1")
         method, name = self.method.encode(), self.listener.name
-        return Request(method, self.host, target.encode("latin-1"), head, b"", name)
+        return Request(
+            method, self.host, target.encode("latin-1"), head, self.client.encode(), name
+        )
 
     def __str__(self) -> str:
         """Describe it without the values of its fields, which may be secrets."""
@@ -54,6 +59,8 @@ class Sample(NamedTuple):
         parts = [f"with the {one.source} {one.name}" for one in self.fields]
         if not self.host:
             parts.append("for any other host")
+        if self.client:
+            parts.append(f"from {self.client}")
         if self.listener.name:
             parts.append(f"at the listener {self.listener.name}")
         return " ".join((text, *parts))
@@ -75,9 +82,9 @@ def find_sample(
     """Return a request, or None if there is no such request.
 
     Args:
-        start: Has its host and its listener.
+        start: Has its host and its listener, and its client if that one fits.
         paths: Its path is in each of these.
-        routes: It has their methods, and meets their conditions for headers and parameters.
+        routes: It has their methods, and meets their conditions for fields and the client.
         obstacle: Returns the route that takes a request although it shouldn't, if any.
     """
     pending: list[tuple[_Part, ...]] = [()]
@@ -115,15 +122,29 @@ def _simplest(
         return None
 
     wanted = [one for route in routes for one in route.conditions if one.source != "listener"]
-    fields = _fields(wanted, [one for one in avoided if isinstance(one, Condition)])
-    if fields is None:
+    unwanted = [one for one in avoided if isinstance(one, Condition)]
+    fields = _fields([o for o in wanted if o.is_field], [o for o in unwanted if o.is_field])
+    client = _client(start.client, wanted, unwanted)
+    if fields is None or client is None:
         return None
 
     path = common_path(paths, [one for one in avoided if isinstance(one, Paths)])
     if path is None:
         return None
     method = next(one for one in lists[0] if one in methods)
-    return Sample(start.host, start.listener, path, method, fields)
+    return Sample(start.host, start.listener, path, method, fields, client)
+
+
+def _client(first: str, wanted: Sequence[Condition], avoided: Sequence[Condition]) -> str | None:
+    """Return a client that meets some conditions, and none of the others."""
+    rules = [AccessRule(one.networks) for one in wanted if one.source == "client"]
+    if not rules and not first:
+        return ""
+    rules += [AccessRule(None, one.networks) for one in avoided if one.source == "client"]
+    if first and all(rule.permits(ip_address(first)) for rule in rules):
+        return first
+    client = reduce(AccessRule.__and__, rules).client_beyond(AccessRule(NetworkSet()))
+    return None if client is None else str(client)
 
 
 def _fields(wanted: Sequence[Condition], avoided: Sequence[Condition]) -> tuple[Field, ...] | None:

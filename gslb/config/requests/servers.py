@@ -62,13 +62,14 @@ class _Verdict(NamedTuple):
     """Whether a request gets around a guard.
 
     Attributes:
-        guarded: That guard, if any. `lifted` has its kinds.
+        guarded: That guard, if any. `lifted` has its kinds, and `client` one that gains by the way.
         exception: Otherwise, a route that leaves this request open on the guard's own host, such as
             one for GET. Another request may still get around the guard.
     """
 
     guarded: _Guarded | None = None
     lifted: set[Kind] = set()  # noqa: RUF012 - it is never changed
+    client: str = ""
     exception: Route | None = None
 
 
@@ -310,7 +311,8 @@ class _Search:
             outcome = table.outcome_of(sample)
             is_singled_out = self._skips_intended and self._is_singled_out(entry, outcome)
             kinds = frozenset[Kind](ignored | {"respond"} if is_singled_out else ignored)
-            key = outcome.server_path, sample.method, sample.listener, outcome.demands, kinds
+            sent = sample if sample.client else sample.method  # its host may decide on the client
+            key = outcome.server_path, sent, sample.listener, outcome.demands, kinds
             if key not in group.verdicts:
                 group.verdicts[key] = self._verdict(group, sample, outcome, kinds)
             return group.verdicts[key]
@@ -323,11 +325,10 @@ class _Search:
             if not {route.listener, first.route.listener} <= {"", listener.name}:
                 continue
             sample = find_sample(Sample(entry.host, listener), sets, [route, first.route], obstacle)
-            if sample is not None and (guarded := verdict(sample).guarded):
+            if sample is not None and (guarded := (found := verdict(sample)).guarded):
                 kind, pools = self._kind(entry, guarded), (entry.pool, guarded.target.pools)
-                return Way(
-                    kind, table, sample, route, guarded.guard, verdict(sample).lifted, *pools
-                )
+                sample = sample._replace(client=found.client)
+                return Way(kind, table, sample, route, guarded.guard, found.lifted, *pools)
         return None
 
     def _is_singled_out(self, entry: _Entry, outcome: RequestOutcome) -> bool:
@@ -363,8 +364,10 @@ class _Search:
         result = _Verdict()
         for one in group.members if listener and outcome.server_path else ():
             path = client_path(one.target, one.paths, normal_path(outcome.server_path))
-            start = Sample(one.guard.host, listener or sample.listener)
-            own = path and find_sample(start, [Paths.written(path)], [one.route])
+            start = Sample(one.guard.host, listener or sample.listener, client=sample.client)
+            routes = [one.route, *_only_client(outcome.route)]
+            obstacle = partial(self._other_clients, one.route, sample, outcome)
+            own = path and find_sample(start, [Paths.written(path)], routes, obstacle)
             if not own:
                 continue
             expected = self._guarded.outcome_of(own._replace(method=sample.method))
@@ -372,10 +375,35 @@ class _Search:
                 if expected.route is not None and result == _Verdict():
                     result = _Verdict(exception=expected.route)
             elif lifted := outcome.lifts(expected, self._table.access) - ignored:
-                result = _Verdict(one, lifted)
+                result = _Verdict(one, lifted, own.client)
                 if lifted != {"deny"}:
                     break
         return result
+
+    def _other_clients(
+        self, guard: Route, sample: Sample, outcome: RequestOutcome, own: Sample
+    ) -> Route | None:
+        """Return a route with clients to avoid, if the client of `own` gains nothing by `sample`.
+
+        The guard's host may exempt it, it may get another route, or it may have had this way before.
+        """
+        if not own.client:
+            return None
+        moved = sample._replace(client=own.client)
+        expected = self._guarded.outcome_of(own._replace(method=sample.method))
+        routes = [self._table.other_route(moved, outcome.route)]
+        if not any(one is guard for one in expected.guards):
+            routes.append(expected.route)
+        if not self._skips_intended and outcome.route is not None:
+            old = self._guarded.outcome_of(moved._replace(listener=own.listener))
+            if old.route and old.route.pools == outcome.route.pools:
+                routes += [old.route] if old.server_path == outcome.server_path else []
+        return next((one for route in routes for one in _only_client(route)), None)
+
+
+def _only_client(route: Route | None) -> list[Route]:
+    """Return a route that has nothing but the `client` of another, if that has one."""
+    return [Route(conditions=(route.client,))] if route and route.client else []
 
 
 def _guarded_paths(table: RouteTable) -> Iterator[_Guarded]:

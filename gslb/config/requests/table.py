@@ -250,7 +250,8 @@ class RouteTable:
         start = Sample(host, Listener("", name=like.listener))
         sample = find_sample(start, [Paths.of(like)], [like])
         for route in self.router.matching(sample.request(), sample.path) if sample else ():
-            if _has_methods(route, like.methods) and set(route.conditions) <= set(like.conditions):
+            is_implied = all(one.follows_from(like.conditions) for one in route.conditions)
+            if _has_methods(route, like.methods) and is_implied:
                 yield route
             if route.takes_any:
                 return

@@ -88,14 +88,14 @@ def lacking(route: Route, guard: Route) -> set[Kind]:
 
 def depends_on_fields(route: Route) -> bool:
     """Return whether clients choose if a route matches, by their headers or their query."""
-    return any(condition.source != "listener" for condition in route.conditions)
+    return any(condition.is_field for condition in route.conditions)
 
 
 def route_without_fields(table: RouteTable, host: str, guard: Route) -> Route | None:
     """Return the route of the clients that don't send what a guard depends on, unless it is a 4xx."""
     if not depends_on_fields(guard):
         return None
-    conditions = tuple(one for one in guard.conditions if one.source == "listener")
+    conditions = tuple(one for one in guard.conditions if not one.is_field)
     other = table.route_for(replace(guard, conditions=conditions), host)
     return None if other is None or other.refuses_all else other
 
@@ -103,7 +103,7 @@ def route_without_fields(table: RouteTable, host: str, guard: Route) -> Route | 
 def is_exception(route: Route, guard: Route, paths: Paths, guarded: Paths) -> bool:
     """Return whether a route of the guard's host names paths that it is meant to open.
 
-    With the same paths, its method or its listener make it one. A header does only before a fixed
+    With the same paths, its method, listener or client make it one. A header does only before a fixed
     response, which has no other way to admit anybody. Otherwise it is a canary that lacks the guard.
     """
     if not guarded.includes(paths):
@@ -312,4 +312,5 @@ def _is_harmless_in_region(way: Way) -> bool:
         return True
     own = table.routes_around(table.site_of(way.sample.host))
     has_it = any(one.is_restricted and one.path_label == rule.path_label for one in own)
-    return has_it and not Paths.of(route).includes(Paths.of(rule))
+    is_part = route.client or rule.client or not Paths.of(route).includes(Paths.of(rule))
+    return has_it and bool(is_part)

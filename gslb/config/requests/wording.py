@@ -22,7 +22,12 @@ _KINDS: dict[Kind, str] = {
 def describe_route(route: Route) -> str:
     """Return what a route matches, such as "GET /api/* with the header origin"."""
     parts = ",".join(route.methods), ",".join(route.hosts), route.path_label
-    conditions = (f"with the {one.source} {one.name}" for one in route.conditions)
+    conditions = (
+        f"from {_some_networks(one.networks)}"
+        if one.source == "client"
+        else f"with the {one.source} {one.name}"
+        for one in route.conditions
+    )
     return " ".join(filter(None, (*parts, *conditions)))
 
 

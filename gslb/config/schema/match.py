@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Annotated, Any, TypedDict
 
 from annotated_types import MaxLen, MinLen
@@ -12,14 +13,15 @@ from pydantic_core import PydanticCustomError
 from gslb.balancer.routing.normal_path import normal_path
 from gslb.common.patterns import compile_pattern, is_glob
 from gslb.config.schema.plugins import refusal_at, suggest
-from gslb.model import Condition
+from gslb.model import Condition, NetworkSet
 from gslb.model.keys import Hint, Section, WrittenAs, check_length, refusal
-from gslb.model.types import HOST_NAME_MAX, URL_MAX, FieldName, Name, host_name
+from gslb.model.types import HOST_NAME_MAX, URL_MAX, FieldName, Name, Networks, host_name
 
 ALTERNATIVES_MAX = 100  # hosts or paths in one `match`
 METHODS_MAX = 16
 CONDITIONS_MAX = 16
 VALUE_MAX = 1024
+CLIENT_LISTS_KEPT = 1024  # compiled; each check and each Plan needs them again
 
 _PATH = re.compile(r"/[\x21\x22\x24-\x3e\x40-\x7e]*")
 _METHOD = re.compile(r"[A-Z][A-Z_-]{0,31}")
@@ -277,6 +279,9 @@ class MatchSection(Section):
     listener: Name | None = Field(
         None, description="the `name` of the listener that got the request"
     )
+    client: Networks = Field(
+        (), description="the networks of the client, whose address is the one that `allow` uses"
+    )
 
     @property
     def host_patterns(self) -> tuple[str, ...]:
@@ -306,7 +311,7 @@ class MatchSection(Section):
 
     @property
     def conditions(self) -> tuple[Condition, ...]:
-        """The conditions on header fields, query parameters and the listener."""
+        """The conditions on header fields, query parameters, the listener and the client."""
         conditions = []
         for name, (kind, text) in (self.headers or {}).items():
             conditions.append(Condition("header", name.lower(), kind, text))
@@ -314,4 +319,11 @@ class MatchSection(Section):
             conditions.append(Condition("query", name, kind, text))
         if self.listener:
             conditions.append(Condition("listener", self.listener, "present"))
+        if self.client:
+            conditions.append(_client_condition(self.client))
         return tuple(conditions)
+
+
+@lru_cache(CLIENT_LISTS_KEPT)
+def _client_condition(networks: tuple[str, ...]) -> Condition:
+    return Condition.of_client(NetworkSet.of(networks))

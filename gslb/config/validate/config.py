@@ -345,12 +345,17 @@ def _check_unsigned_clients(cluster: ClusterFile, regions: Sequence[Source[Regio
         "the nodes share no secret, so this would refuse all requests that an edge or another "
         "region forwards, and the checks of services"
     )
+    unmatched = (
+        "the nodes share no secret, so this would match no request that an edge or another region "
+        "forwards"
+    )
     reported = set()  # each file once
     for source in regions:
         for document, path in parts_with_access_rules(source):
             if document.file not in reported:
                 reported.add(document.file)
-                document.add_at(path, message, "in gslb.yaml write secrets: {cookie: {file: …}}")
+                text = unmatched if path[-1] == "client" else message
+                document.add_at(path, text, "in gslb.yaml write secrets: {cookie: {file: …}}")
 
 
 def _check_limits(document: Document, balancer: BalancerSection, limits: frozenset[str]) -> None:

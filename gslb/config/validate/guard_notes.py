@@ -123,7 +123,7 @@ def _note_limits(table: RouteTable) -> Iterator[tuple[str, str]]:
 
     taken = taken_requests(table, is_lost, lambda route: bool(route.limits) and not route.takes_any)
     for site, limited, route, _ in islice(taken, WAYS_NOTED_MAX):
-        if not route.listener:
+        if not (route.listener or route.client):
             note = (
                 f"any client can bypass the limits of {limited.path_label}, because the route for "
                 f"{describe_route(replace(route, hosts=()))} comes first. Change their order, or "

@@ -141,7 +141,7 @@ def _check_pools_agree(
 
 
 def parts_with_access_rules(source: Source[RegionFile]) -> Iterator[tuple[Document, KeyPath]]:
-    """Yield where a region's balancer and its routes have `allow` or `deny`."""
+    """Yield where a region's balancer and its routes have `allow`, `deny` or `match.client`."""
     balancer = source.balancer
     if balancer is not None and (balancer.allow or balancer.deny):
         yield source.document, ("balancer", "allow" if balancer.allow else "deny")
@@ -149,6 +149,8 @@ def parts_with_access_rules(source: Source[RegionFile]) -> Iterator[tuple[Docume
         for path, part in written.as_written():
             if part.allow or part.deny:
                 yield written.document, (*path, "allow" if part.allow else "deny")
+            elif isinstance(part, RouteSection) and part.match.client:
+                yield written.document, (*path, "match", "client")
 
 
 def _check_access_rule(document: Document, path: KeyPath, rule: AccessRule | None) -> bool:
@@ -180,6 +182,13 @@ class _Case(NamedTuple):
     path: str | Regex
     methods: frozenset[str]
     conditions: frozenset[Condition]
+    client: Condition | None  # not among `conditions`, because a wider one shadows it, too
+
+
+def _conditions_of(match: MatchSection) -> tuple[frozenset[Condition], Condition | None]:
+    conditions = match.conditions
+    client = next((one for one in conditions if one.source == "client"), None)
+    return frozenset(conditions) - {client}, client
 
 
 def _check_reachability(written: RouteList, aliases: Mapping[str, str]) -> None:
@@ -193,7 +202,7 @@ def _check_reachability(written: RouteList, aliases: Mapping[str, str]) -> None:
         return
 
     cases = [
-        _Case(index, host, path, frozenset(match.method or ()), frozenset(match.conditions))
+        _Case(index, host, path, frozenset(match.method or ()), *_conditions_of(match))
         for index, match in enumerate(matches)
         for host in match.host_patterns
         for path in match.path_patterns
@@ -327,5 +336,7 @@ def _covering_paths(path: str | Regex) -> set[str]:
 
 def _has_no_extra_conditions(earlier: _Case, later: _Case) -> bool:
     """Return whether the earlier route's conditions hold whenever the later route's do."""
+    if earlier.client and not (later.client and earlier.client.follows_from((later.client,))):
+        return False
     methods = not earlier.methods or (later.methods and later.methods <= earlier.methods)
     return bool(methods) and earlier.conditions <= later.conditions

@@ -280,9 +280,10 @@ class _Walk:
         denial = control.refusal(route, request, self._client, has_certificate=has_certificate)
         if denial is not None:
             status = ERRORS[denial.reason][0]
-            first = next(one for one in found.guards if one.verdict == "refuses")
-            where = f" ({first.file}:{first.line})" if first.file else ""
-            summary = f"{self._region} refuses it with {status}: {first.text}{where}."
+            first = next((one for one in found.guards if one.verdict == "refuses"), None)
+            where = f" ({first.file}:{first.line})" if first and first.file else ""
+            reason = first.text if first else "the client's address is unknown"
+            summary = f"{self._region} refuses it with {status}: {reason}{where}."
             return replace(found, result="refused", summary=summary, status=status)
         if is_missing:
             summary = f"{self._region} responds with 404: no route matches."

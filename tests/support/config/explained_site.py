@@ -39,6 +39,7 @@ services:
           response_headers: {set: {Cache-Control: max-age=60}, when: success}
         - {match: {path: /search}, pool: web, rewrite: {path: "/find?key=s3cr3t"}}
         - {match: {path: /beta, headers: {X-Beta: s3cr3t}}, pool: api}
+        - {match: {path: /near, client: [127.0.0.0/28]}, pool: api}
         - {match: {path: /split}, pools: {web: 1, api: 1}, by: "header:X-User"}
         - {match: {path: /*, method: [GET]}, pool: web}
   shop.example.com:

@@ -23,6 +23,7 @@ GUARDS = [
     PASSWORD,
     GUESTS,
 ]
+CLIENTS = [["127.0.1.0/24"], ["127.0.0.0/22"], [NEARBY, OUTSIDE]]
 PATHS = [
     *("/admin", "/admin/", "/admin/*", "/admin/public/*", "/admin*", "/v1/*", "/v1/admin/*"),
     *("/**.php", "/*/users", "/", {"regex": "/(admin|v1)/[a-z]+"}, ["/admin", "/admin/*"]),
@@ -47,7 +48,11 @@ POOL_NAMES = "web", "twin", "other"
 def random_route(generator):
     match = {"path": generator.choice(PATHS)} if generator.random() < 0.85 else {}
     if not match or generator.random() < 0.2:
-        match |= generator.choice([{"method": "GET"}, {"method": "POST"}, {"headers": BETA}])
+        match |= generator.choice(
+            [{"method": "GET"}, {"method": "POST"}, {"headers": BETA}, {"client": [INSIDE]}]
+        )
+    if generator.random() < 0.25:
+        match["client"] = generator.choice(CLIENTS)
     if generator.random() < 0.2:
         return {"match": match, "respond": {"status": generator.choice([403, 403, 404, 503])}}
     route = {"match": match, "pool": generator.choice(POOL_NAMES)}
@@ -76,7 +81,7 @@ def mutated(generator, sites):
     routes = http["routes"]
     index = generator.randrange(len(routes)) if routes else 0
     route = routes[index] if routes else {}
-    match generator.randrange(8) if routes else 0:
+    match generator.randrange(9) if routes else 0:
         case 0:
             routes.insert(index, random_route(generator))
         case 1:
@@ -92,6 +97,9 @@ def mutated(generator, sites):
             route["match"] = random_route(generator)["match"]
         case 6:
             route |= generator.choice([{"pool": "web"}, {"rewrite": generator.choice(REWRITES)}])
+        case 7:
+            route = generator.choice([one for one in routes if "client" in one["match"]] or [route])
+            route["match"]["client"] = generator.choice(CLIENTS)
         case _:
             routes[index] = random_route(generator) | {"match": route["match"]}
     return sites

@@ -13,7 +13,7 @@ WWW = "http://www.example.com"
 ORIGIN = "Origin: https://app.example.com"
 PATHS = (
     "/ /admin /admin/users /ADMIN/ /x/../admin /admin/public/a /private /private/x /staff/a "
-    "/Staff/a /old/a?b=1 /robots.txt /search?q=1 /beta /.well-known/gslb"
+    "/Staff/a /old/a?b=1 /robots.txt /search?q=1 /beta /near /.well-known/gslb"
 )
 REQUESTS = [
     *((WWW + path, "GET") for path in PATHS.split()),

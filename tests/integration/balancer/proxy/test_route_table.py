@@ -68,7 +68,7 @@ async def test_the_table_agrees_with_the_proxy(start, backend, seed):
             reached = [(name, one.heads.pop()) for name, one in servers.items() if one.heads]
             got = next(((name, sent.split()[1].decode()) for name, sent in reached), None)
 
-            request = Request(method.encode(), host, target.encode(), head, b"")
+            request = Request(method.encode(), host, target.encode(), head, client.encode())
             allowed, delivery = expected(table, request, client, user)
             assert (status in allowed, got) == (True, delivery), (
                 status,

@@ -81,6 +81,21 @@ def the_route_is_private_and_stays(trial: Trial, value: str) -> Claims:
         yield visit, visit.status, 404
 
 
+@setting()
+def match_client(draft: Draft, value: str) -> None:
+    draft.routes["near"] = {"match": {"client": CLIENT_NETWORKS}, "pool": "web"}
+    draft.routes["far"] = {"match": {"client": [STRANGER]}, "pool": "web"}
+
+
+@match_client.promise
+def only_these_clients_match(trial: Trial, value: str) -> Claims:
+    for node in ENTRIES:
+        visit = trial.send(Request("from its networks", "/near"), node=node)
+        yield visit, visit.status, 200
+        visit = trial.send(Request("from elsewhere", "/far", pool=None), node=node)
+        yield visit, visit.status, 404
+
+
 # Actions
 
 

@@ -39,24 +39,23 @@ def verdicts(config):
     balancer = compile_plan(config, region="west").balancer
     router, control = Router(balancer.routes, balancer.routes), AccessControl(balancer, ())
     refused, served = {}, {}
-    for host, target, method, lines in REQUESTS:
+    for (host, target, method, lines), client in itertools.product(REQUESTS, CLIENTS):
         head = f"{method} {target} HTTP/1.1\r\n{lines}\r\n".encode()
-        request = Request(method.encode(), host, target.encode(), head, b"")
+        request = Request(method.encode(), host, target.encode(), head, str(client).encode())
         route = router.choose(request)
         if route is None or (route.refuses_all and route.action.fields):  # it has no route
             continue
         path = server_path(route, target) if route.pools else ""
         delivery = path and (MACHINES[route.pool], normal_path(path), method)
         files = {login.file for login in control.logins(route, request)}
-        for client in CLIENTS:
-            denial = control.refusal(route, request, client, has_certificate=False)
-            for known in KNOWN_FILES:
-                key = (host, target, method, lines), (client, known)
-                if denial or route.refuses_all or not files <= set(known):
-                    is_own = denial.route is route if denial else route.access.auth is not None
-                    refused[key] = delivery if is_own and target in PLAIN_TARGETS else ""
-                elif delivery:
-                    served[key] = delivery
+        denial = control.refusal(route, request, client, has_certificate=False)
+        for known in KNOWN_FILES:
+            key = (host, target, method, lines), (client, known)
+            if denial or route.refuses_all or not files <= set(known):
+                is_own = denial.route is route if denial else route.access.auth is not None
+                refused[key] = delivery if is_own and target in PLAIN_TARGETS else ""
+            elif delivery:
+                served[key] = delivery
     return refused, served
 
 
