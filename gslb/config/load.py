@@ -160,7 +160,7 @@ def load(
     if (keys is not None or strict) and config is not None:
         check_subdivisions(main.document, config)
         if not any(one.problems for one in documents):
-            check_headers(main, regions)
+            check_headers(main, regions, config)
             check_guards(main, regions, config)
     problems = [problem for document in documents for problem in document.problems]
     tolerated = [problem for document in documents for problem in document.tolerated]

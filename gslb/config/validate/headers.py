@@ -1,10 +1,11 @@
 """Checks the header rules of routes, and that no route trusts a field which its client has written."""
 
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Container, Hashable, Iterator, Mapping, Sequence
 
 from gslb.balancer.routing.rewrite import canonical, for_any_status
 from gslb.common.remarks import Remark
 from gslb.config.compile.identity_fields import identity_fields
+from gslb.config.compile.plan import all_edges
 from gslb.config.files.source import RouteList, Source, all_route_lists
 from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.cluster import ClusterFile
@@ -16,11 +17,20 @@ from gslb.config.validate.guards import REMEDY_VERSION
 from gslb.http.variables import header_variables
 from gslb.model import HeadEdits
 
+# Those of gslb, and the usual ones of CDNs. Each `real_ip_header` counts, too.
+_ADDRESS_FIELDS = "Forwarded", "X-Forwarded-For", "X-Real-IP", "CF-Connecting-IP", "True-Client-IP"
 
-def check_headers(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]) -> None:
+
+def check_headers(
+    main: Source[ClusterFile], regions: Sequence[Source[RegionFile]], config: Config
+) -> None:
     """Report these errors in a configuration that has no others."""
+    names = [*_ADDRESS_FIELDS, *(one.real_ip_header for one in config.balancers.values())]
+    names += (edge.frontdoor.real_ip_header for edge in all_edges(config))
+    address_fields = {canonical(name.encode()) for name in names}
     for written in all_route_lists(main, regions):
         _check_skipped(written)
+        _check_address_matches(written, address_fields)
     reported: set[Hashable] = set()  # the regions of a service share its routes
     for source in regions:
         if source.balancer is not None:
@@ -54,6 +64,19 @@ def _check_skipped(written: RouteList) -> None:
                         f"no rule for {name} is inherited from a service's `{key}`",
                         suggest(name, inherited) if inherited else "remove it",
                     )
+
+
+def _check_address_matches(written: RouteList, address_fields: Container[bytes]) -> None:
+    """Report the routes that take a header for the client's address."""
+    for index, route in enumerate(written.routes):
+        for name in route.match.headers or ():
+            if canonical(name.encode()) in address_fields:
+                written.document.tolerate(
+                    (*written.path_of(index), "match", "headers", name),
+                    f"any client can send {name}, and so choose whether this route matches",
+                    "write `client: [NETWORK]` in `match`, which uses the verified address",
+                    remedy_version=REMEDY_VERSION,
+                )
 
 
 def _check_templates(

@@ -87,3 +87,14 @@ def test_a_verified_field_and_one_that_is_meant_to_be_the_clients_are_valid(keys
 def test_the_client_has_no_value_for_a_verified_field(name):
     [error] = errors_of(files(site(**LISTED, **passing_on(f"{{client_header:{name}}}"))))
     assert "client" in error.message
+
+
+@pytest.mark.parametrize("name", ["X-Real-IP", "x_forwarded_for", "Forwarded", "X-Cdn-Client"])
+def test_a_match_on_a_field_with_the_clients_address_is_an_error_that_nodes_tolerate(name):
+    http = site(to("other", headers={name: {"prefix": "10.7."}}))
+    proxied = {"trusted_proxies": ["10.0.0.0/8"], "real_ip_header": "X-Cdn-Client"}
+    texts = files(http, west=proxied, east={})
+    [error] = errors_of(texts)
+    assert f"any client can send {name}" in error.message
+    assert "client: [NETWORK]" in error.remedy
+    assert config_of(texts)
