@@ -20,7 +20,6 @@ from itertools import chain
 from typing import cast
 
 from gslb.balancer.primary_wait import FAILOVER_LAG_S, RETRY_DELAY_S
-from gslb.balancer.proxy.auth.identity import filter_trailers, unverifiable_fields, without_identity
 from gslb.balancer.proxy.connection import Connection, HeldConnection
 from gslb.balancer.proxy.exchange import (
     CompiledRoute,
@@ -31,6 +30,7 @@ from gslb.balancer.proxy.exchange import (
     Verdict,
 )
 from gslb.balancer.proxy.handler import RequestHandler
+from gslb.balancer.proxy.identity import filter_trailers, unverifiable_fields, without_identity
 from gslb.balancer.proxy.phases import WAITING
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.regions.primary import UNREACHABLE

@@ -39,7 +39,7 @@ CONFIGURED = {
     "gslb.common.exposition._exported_buckets",
     "gslb.common.exposition._template",
     "gslb.common.linux._libc",
-    "gslb.balancer.proxy.auth.identity.removal_of",
+    "gslb.balancer.proxy.identity.removal_of",
     "gslb.balancer.proxy.auth.sign_on._line_pattern",
     "gslb.common.patterns.wildcard_matcher",
     "gslb.edge.dns.transfers.agreement._is_valid",  # the addresses of configured targets

@@ -4,5 +4,6 @@
   for a verdict.
 - `passwords.py` gives the verdict for `auth.basic`, and `hasher.py` computes its hashes.
 - `subrequest.py` asks the pool of `auth.forward`. `sign_on.py` writes the question, and reads the answer.
-- `identity.py` keeps clients from sending the fields that name a user.
+
+`../identity.py` keeps clients from sending the fields that name a user, also to other regions.
 """

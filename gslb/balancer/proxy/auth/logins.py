@@ -15,7 +15,6 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 from gslb.balancer.proxy.auth import passwords, sign_on
-from gslb.balancer.proxy.auth.identity import filter_trailers, set_identity
 from gslb.balancer.proxy.auth.subrequest import NoResponse, Subrequest, SubrequestResponse
 from gslb.balancer.proxy.exchange import (
     Challenge,
@@ -28,6 +27,7 @@ from gslb.balancer.proxy.exchange import (
     Verdict,
     WaitForLogin,
 )
+from gslb.balancer.proxy.identity import filter_trailers, set_identity
 from gslb.balancer.proxy.regions.region_failover import UNSENT, RegionFailover
 from gslb.balancer.proxy.runtime import Deadlines, RouteDeadlines, Runtime
 from gslb.balancer.proxy.servers.connector import Connector

@@ -5,8 +5,8 @@ from functools import lru_cache, partial
 from http import HTTPStatus
 from urllib.parse import quote
 
-from gslb.balancer.proxy.auth.identity import CREDENTIALS, SETS_MAX, removal_of
 from gslb.balancer.proxy.exchange import Challenge, HttpExchange, LoginAdmission, OwnResponse
+from gslb.balancer.proxy.identity import CREDENTIALS, SETS_MAX, removal_of
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.http.client_address import address_text

@@ -3,8 +3,8 @@
 http/region_hop.py has its format. The edges' front doors send the same field.
 """
 
-from gslb.balancer.proxy.auth.identity import without_identity
 from gslb.balancer.proxy.exchange import HttpExchange
+from gslb.balancer.proxy.identity import without_identity
 from gslb.balancer.proxy.regions.facts import RequestSite
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.http import region_hop
