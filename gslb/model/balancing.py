@@ -359,8 +359,15 @@ class Connections:
     idle_timeout_s: Annotated[
         LongTime | None,
         doc(
-            "an idle connection is closed after this time, or 1 s before the server's "
-            "`Keep-Alive: timeout`; default: 1m, but 1s for a POST if the server announces none"
+            "an idle connection is closed after this time, or 1 s before the server would close it; "
+            "default: 1m"
+        ),
+    ] = None
+    server_idle_timeout_s: Annotated[
+        LongTime | None,
+        doc(
+            "how long the servers keep an idle connection; while that is unknown, a POST uses none "
+            "that has been idle for over 1 s; default: their `Keep-Alive: timeout`"
         ),
     ] = None
     lifetime_s: Annotated[

@@ -538,7 +538,7 @@ class Upstream(SocketReader, asyncio.Protocol):
             has stayed open for SURPLUS_IDLE_S.
         got_eof: Whether the server has closed its side properly. With TLS, that takes a
             close_notify alert.
-        idle_timeout_s: That of the pool, unless the server has announced a shorter one.
+        idle_timeout_s: That of the pool, unless the server is known to have a shorter one.
         may_close_early: Whether the server may close it before that timeout, without notice.
         idle_until: When the connection is closed if it stays idle.
         keep_until: The end of the connection's lifetime, or PRIVATE.
@@ -595,11 +595,18 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.idle_timeout_s = rule.idle_timeout_s or IDLE_TIMEOUT_S
         # Regions keep connections for longer than we do. An HTTP/2 server sends GOAWAY, after which
         # any request that it hasn't processed can be sent again.
-        self.may_close_early = not (rule.idle_timeout_s or rule.between_sites or connections.http2)
+        self.may_close_early = not (rule.between_sites or connections.http2)
+        if rule.server_idle_timeout_s is not None:
+            self._set_server_timeout(rule.server_idle_timeout_s)
         self._has_keepalive = rule.between_sites  # a shorter one: see dead_peers.py
         self.idle_until = 0.0
         self.keep_until = math.inf
         self._intercepted: _InterceptedResponse  # only in the phase INTERCEPTED
+
+    def _set_server_timeout(self, timeout_s: float) -> None:
+        """Close the idle connection before the server does, which makes it safe for any request."""
+        self.idle_timeout_s = min(self.idle_timeout_s, timeout_s - KEEP_ALIVE_MARGIN_S)
+        self.may_close_early = False
 
     @property
     def idle_since(self) -> float:
@@ -864,8 +871,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         length = head.body_length(request.method == b"HEAD")
         self.reusable = not head.close and length != UNTIL_CLOSE
         if head.keep_alive_s < math.inf:
-            self.idle_timeout_s = min(self.idle_timeout_s, head.keep_alive_s - KEEP_ALIVE_MARGIN_S)
-            self.may_close_early = False
+            self._set_server_timeout(head.keep_alive_s)
 
         body = head.data[head.end :]
         if (framed := request.response_head(head, length)) is not None:

@@ -415,7 +415,9 @@ async def silent_host(start, backend, context):
             pool_of([server], max_connections=5 if kind == "slots" else 0),
             tls=ServerTls(verify=False) if "tls" in kind else None,
             http2="http2" in kind,
-            connections=Connections(idle_timeout_s=600.0, between_sites=kind == "region"),
+            connections=Connections(
+                idle_timeout_s=600.0, server_idle_timeout_s=601.0, between_sites=kind == "region"
+            ),
         )
         running = await start(plan_of(pool))
         assert parsed(await talk(running.port, GET)).status == 200

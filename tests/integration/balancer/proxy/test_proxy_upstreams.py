@@ -79,6 +79,8 @@ def sweep_at(proxy, now: float) -> None:
     [
         ({}, OK, 59.9, 60.1),
         ({"idle_timeout_s": 2.0}, OK, 1.9, 2.1),
+        ({"server_idle_timeout_s": 5.0}, OK, 3.9, 4.1),
+        ({"server_idle_timeout_s": 75.0}, announcing(b"timeout=5"), 3.9, 4.1),
         ({"idle_timeout_s": 600.0}, OK, 599.9, 600.1),
         ({"idle_timeout_s": 2.0}, announcing(b"timeout=5"), 1.9, 2.1),
         ({}, announcing(b"timeout=5"), 3.9, 5 - ROUND_TRIP_MAX_S - SWEEP_INTERVAL_S),
@@ -117,7 +119,9 @@ async def status_of(running, request: bytes) -> int:
         ({}, OK, GET, 1.1, 1),
         ({}, announcing(b"timeout=5"), POST, 3.0, 1),
         ({}, announcing(b"timeout=75"), POST, 30.0, 1),
-        ({"idle_timeout_s": 60.0}, OK, POST, 30.0, 1),
+        ({"idle_timeout_s": 60.0}, OK, POST, 30.0, 4),
+        ({"idle_timeout_s": 5.0}, OK, POST, 3.0, 4),
+        ({"server_idle_timeout_s": 75.0}, OK, POST, 30.0, 1),
         ({"between_sites": True}, OK, POST, 30.0, 1),
     ],
 )
@@ -148,7 +152,7 @@ async def answer_once(backend, reader, writer):
 
 
 @pytest.mark.parametrize("quiet_s", [0, 3600])
-@pytest.mark.parametrize("options", [{}, {"idle_timeout_s": 60.0}])
+@pytest.mark.parametrize("options", [{}, {"server_idle_timeout_s": 75.0}])
 async def test_posts_get_new_connections_once_a_server_closes_right_after_a_response(
     start, backend, options, quiet_s
 ):

@@ -84,7 +84,12 @@ def the_header_has_the_client(trial: Trial, value: str) -> Claims:
 
 @setting()
 def no_keepalive(draft: Draft, value: str) -> None:
-    draft.pool["connections"] = {"idle": 0, "idle_timeout": "1h", "lifetime": "2h"}
+    draft.pool["connections"] = {
+        "idle": 0,
+        "idle_timeout": "1h",
+        "server_idle_timeout": "2h",
+        "lifetime": "2h",
+    }
 
 
 @no_keepalive.promise
