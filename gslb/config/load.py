@@ -34,6 +34,7 @@ from gslb.config.validate.keys import check_keys
 from gslb.config.validate.logins import check_logins
 from gslb.config.validate.nginx_syntax import check_nginx_syntax
 from gslb.config.validate.password_files import check_password_files
+from gslb.config.validate.plaintext import check_plaintext
 from gslb.config.validate.reachability import check_reachability
 from gslb.config.validate.secrets import check_secrets
 from gslb.config.validate.services import check_region_names
@@ -142,6 +143,8 @@ def load(
     if main.model is not None:
         check_secrets(main.document, main.model)
     documents = [main.document, *(source.document for source in regions)]
+    if config is not None and not any(one.problems for one in documents):
+        check_plaintext(main.document, regions, config)
     if keys is not None and keys.files:
         check_keys(main, regions, keys, config)
         check_password_files(regions, keys)

@@ -109,7 +109,7 @@ def prepare(cluster: Cluster) -> None:
     file.update("probe", rise=2)
     file.update(f"zones/{ZONE}", records=records, secondaries=[{"addresses": [address("clients")]}])
     file.add("zones/example.net", {"nameservers": file.get(f"zones/{ZONE}/nameservers")})
-    use_other_balancer(cluster, "mumbai", f"lb.{ZONE}")
+    use_other_balancer(cluster, "mumbai", f"lb.{ZONE}", allow_plaintext=True)
     add_watcher(cluster, "dublin", claim(IN_BOTH))
 
     cluster.add("cloud", partial(Cloud, cluster=cluster))

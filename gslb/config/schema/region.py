@@ -339,6 +339,13 @@ class RegionFile(Section):
             "region is a download mirror"
         )
     )
+    allow_plaintext: bool = Field(
+        False,
+        description=(
+            "other nodes may forward HTTPS requests to a public URL of this region that has "
+            "`http`, because the network between them is your own"
+        ),
+    )
     keep_scheme: bool = Field(
         False,
         description="the front door redirects HTTP clients to `http`, although `url` has `https`",

@@ -101,7 +101,6 @@ def all_notes(config: Config) -> list[Remark]:
         *_note_unknown_countries(config),
         *_note_discarded_rankings(config),
         *_note_unshared_updates(config),
-        *_note_unencrypted_failover(config),
         *_note_https_records(config),
         *_note_address_hints(config, plan),
         *_note_missing_targets(config, plan),
@@ -351,28 +350,6 @@ def _order_matters(policy: Policy) -> bool:
         return isinstance(policy, RANKING)
     rules = policy.networks if isinstance(policy, Cidr) else policy.numbers
     return policy.others == "last" or any(len(regions) > 1 for regions in rules.values())
-
-
-def _note_unencrypted_failover(config: Config) -> Iterator[str]:
-    """Note regions to which another region forwards HTTPS requests without TLS."""
-    with_tls = {
-        name
-        for name, balancer in config.balancers.items()
-        if balancer.region_failover != "refuse"
-        and any(listen.is_https for listen in balancer.listen)
-    }
-
-    unencrypted = [
-        name
-        for name, region in sorted(config.regions.items())
-        if region.url[:5] == "http:" and with_tls - {name} and not region.is_mirror
-    ]
-    if unencrypted:
-        yield (
-            f"{', '.join(unencrypted)}: `url` is http. While another region is down, it forwards "
-            "HTTPS requests here without encryption. Use https, unless the network between them "
-            "is your own"
-        )
 
 
 def _note_https_records(config: Config) -> Iterator[Remark]:

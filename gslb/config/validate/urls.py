@@ -154,8 +154,8 @@ def forwarding_notes(config: Config) -> Iterator[str]:
             if UNIX not in listener.address
         )
     ]
-    forwarded = [(door, name) for door in doors for name in frontdoor_modes(config, door)]
-    regions = {region for _, name in forwarded for region in config.services[name].regions}
+    forwarded = {name for door in doors for name in frontdoor_modes(config, door)}
+    regions = {region for name in forwarded for region in config.services[name].regions}
     untrusting = [
         name
         for name, balancer in config.balancers.items()
@@ -166,16 +166,6 @@ def forwarding_notes(config: Config) -> Iterator[str]:
             f"{', '.join(sorted(untrusting))}: for requests that the front door forwards, servers "
             "and limits see the edge as the client. Set secrets.cookie, with which edges sign the "
             "client's address"
-        )
-    secure = {name for door, name in forwarded if any(listener.tls for listener in door.listen)}
-    unencrypted = {
-        region for name in secure for region in http_urls(config.services[name], config.regions)
-    }
-    if unencrypted:
-        yield (
-            f"{', '.join(sorted(unencrypted))}: requests that come to the front door with TLS are "
-            "forwarded there without it. Write a url with https, unless the network between them "
-            "is your own"
         )
 
 

@@ -92,6 +92,7 @@ def test_a_cut_off_ca_file_stops_only_a_check(tmp_path, authority):
         authority.issue("*.example.com").listen,
         f', client_ca: "{bundle}", client_certificate: optional',
     )
+    files["east.yaml"] += "allow_plaintext: true\n"
     assert messages_of(tmp_path, files, KeyChecks()) == []
     folder = tmp_path / "files"
     [problem] = load(folder, environment={}, keys=KeyChecks()).tolerated

@@ -136,25 +136,6 @@ def test_an_order_of_regions_that_a_later_policy_undoes(tmp_path, chain, undone_
 
 
 @pytest.mark.parametrize(
-    ("url", "region_failover", "expected"),
-    [
-        ("http://east.example.net", "proxy", ["east"]),
-        ("https://east.example.net", "proxy", []),
-        ("http://east.example.net", "refuse", []),
-    ],
-)
-def test_regions_that_get_requests_in_clear(tmp_path, url, region_failover, expected):
-    listener = (
-        '{address: "127.0.0.1:8101", tls: {certificates: [{certificate: a.pem, key: a.key}]}}'
-    )
-    west = WEST.replace(
-        '["127.0.0.1:8101"]', f"[{listener}]\n  region_failover: {region_failover}"
-    ).replace("http://127", "https://127")
-    messages = notes_of(tmp_path, west=west, east=EAST.replace("http://east.example.net", url))
-    assert [note.partition(":")[0] for note in messages if "without encryption" in note] == expected
-
-
-@pytest.mark.parametrize(
     ("kind", "data", "target"),
     [
         ("MX", "10 mail.example.com", "mail.example.com."),

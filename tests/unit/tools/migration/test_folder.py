@@ -121,3 +121,27 @@ def test_a_mirror_is_not_reused(folder, keys):
     mirror = {"region": "m1", "location": location, "url": "http://m.example.net/pub"}
     ConfigFile(folder / "m1.yaml").write(mirror | {"targets": [ONE], **keys})
     assert read_folder(folder).regions["m1"] is None
+
+
+@pytest.mark.parametrize(
+    ("primary", "secondary", "url"),
+    [
+        ("192.0.2.10", TWO, f"https://{TWO}"),
+        ("192.0.2.10", "10.0.0.2", "http://10.0.0.2"),
+        (ONE, TWO, f"http://{TWO}"),
+    ],
+)
+def test_a_new_region_gets_https_if_another_forwards_https_requests_to_it(
+    tmp_path, folder, primary, secondary, url
+):
+    tls = '{address: "0.0.0.0:443", tls: {certificates: [{certificate: a.pem, key: a.key}]}}'
+    west = FILES["west.yaml"].replace('["127.0.0.1:8101"]', f'["127.0.0.1:8101", {tls}]')
+    write(folder, {"gslb.yaml": "cluster: a\n", "west.yaml": west})
+    records = [
+        record(f"www.{SECOND}", address, Weight=1) | {"SetIdentifier": name}
+        for name, address in (("one", primary), ("two", secondary))
+    ]
+    result = run_import(tmp_path, records, zone=SECOND)
+    assert result.exit_code == 0, result.output
+    assert load(folder, environment=None, strict=True).regions["two"].url == url
+    assert ("needs a certificate" in result.output) == url.startswith("https")
