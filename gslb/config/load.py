@@ -39,6 +39,7 @@ from gslb.config.validate.reachability import check_reachability
 from gslb.config.validate.secrets import check_secrets
 from gslb.config.validate.services import check_region_names
 from gslb.config.validate.subdivisions import check_subdivisions
+from gslb.config.validate.trust import check_trust
 from gslb.config.validate.urls import check_urls
 from gslb.config.yaml_tree import YamlMapping
 from gslb.errors import ConfigError, ConfigProblem
@@ -145,6 +146,7 @@ def load(
     documents = [main.document, *(source.document for source in regions)]
     if config is not None and not any(one.problems for one in documents):
         check_plaintext(main.document, regions, config)
+        check_trust(main.document, regions, config)
     if keys is not None and keys.files:
         check_keys(main, regions, keys, config)
         check_password_files(regions, keys)

@@ -2,17 +2,12 @@
 
 from collections.abc import Iterator, Mapping
 
-from gslb.balancer.own_address import is_loopback
 from gslb.common.remarks import Remark
 from gslb.common.text import some_names
-from gslb.config.compile.plan import all_edges
 from gslb.config.requests.table import RouteTable
 from gslb.config.requests.wording import describe_route
 from gslb.config.schema.config import Config
-from gslb.model import UNIX, Route
-from gslb.model.listeners import ALL_NETWORKS
-from gslb.model.regions import is_private
-from gslb.model.units import split_host_port
+from gslb.model import Route
 
 
 def access_notes(config: Config, tables: Mapping[str, RouteTable]) -> Iterator[Remark | str]:
@@ -20,7 +15,6 @@ def access_notes(config: Config, tables: Mapping[str, RouteTable]) -> Iterator[R
     for name, service in config.services.items():
         own = {region: tables[region] for region in service.regions if region in tables}
         yield from (Remark(name, note) for note in _note_buffering(config, own, name))
-    yield from (Remark(owner, note) for owner, note in _note_proxy_protocol(config))
 
     if config.state.redis and config.state.require_signatures and not config.secrets.cluster:
         yield (
@@ -55,23 +49,3 @@ def _note_buffering(config: Config, tables: Mapping[str, RouteTable], host: str)
                 f"uploads for {requests} are streamed, but buffered in {some_names(names)}, where "
                 "a stream would stall. Give this route the same `buffer` in all regions"
             )
-
-
-def _note_proxy_protocol(config: Config) -> Iterator[tuple[str, str]]:
-    """Yield the owner and a note for each public listener that accepts anyone's PROXY header."""
-    owners = [(name, balancer.listen) for name, balancer in config.balancers.items()]
-    owners += [("the front door", edge.frontdoor.listen) for edge in all_edges(config)]
-    for owner, listeners in owners:
-        for listener in listeners:
-            if listener.proxy_networks != ALL_NETWORKS or listener.address.startswith(UNIX):
-                continue
-            host, _ = split_host_port(listener.address)
-            if is_loopback(host) or is_private(host):
-                continue
-            everyone = '["::/0"]' if ":" in host else "[0.0.0.0/0]"
-            note = (
-                f"anyone who reaches {listener.address} can claim any client address. List the "
-                f"networks of your proxies in `proxy_protocol`, or only {everyone} if a firewall "
-                "keeps others out"
-            )
-            yield owner, note

@@ -61,26 +61,6 @@ def test_redis_without_a_cluster_key(check):
     assert check({}, cluster=cluster.replace("directory: state", "require_signatures: false")) == []
 
 
-@pytest.mark.parametrize(
-    ("address", "senders", "count"),
-    [
-        ("0.0.0.0:81", True, 1),
-        ("[::]:81", True, 1),
-        ("198.51.100.10:81", True, 1),
-        ("0.0.0.0:81", ["10.0.0.5"], 0),
-        ("0.0.0.0:81", ["0.0.0.0/0"], 0),
-        ("10.0.0.9:81", True, 0),
-        ("127.0.0.1:81", True, 0),
-        ("unix:/run/gslb.sock", True, 0),
-    ],
-)
-def test_proxy_headers_from_anyone(check, address, senders, count):
-    listener = {"address": address, "proxy_protocol": senders}
-    assert len(check({"listen": ["0.0.0.0:80", listener]}, routes())) == count
-    at_door = SIGNED.replace('"127.0.0.1:8080"', json.dumps(listener))
-    assert len(check({}, cluster=at_door)) == count
-
-
 def test_uploads_that_only_one_region_streams(check):
     live = routes(public(path="/live/*") | {"buffer": False})
     assert check(live) == []

@@ -1,0 +1,44 @@
+"""Reports settings with which strangers would be trusted, unless the file says that this is meant.
+
+Each of them is right in some networks, which gslb can't see. So every error has a second remedy that
+changes nothing but the file, and that earlier versions accept, too.
+"""
+
+from collections.abc import Sequence
+
+from gslb.balancer.own_address import is_loopback
+from gslb.config.files.source import Source
+from gslb.config.files.yaml_reader import Document
+from gslb.config.schema.config import Config
+from gslb.config.schema.plugins import KeyPath
+from gslb.config.schema.region import RegionFile
+from gslb.model import UNIX, Listener
+from gslb.model.regions import is_private
+from gslb.model.units import split_host_port
+
+
+def check_trust(main: Document, regions: Sequence[Source[RegionFile]], config: Config) -> None:
+    """Check the front doors and the balancers of a configuration without other errors."""
+    _check_proxy_headers(main, ("edge", "frontdoor"), config.edge.frontdoor.listen)
+    for name, edge in config.edges.items():
+        _check_proxy_headers(main, ("edges", name, "frontdoor"), edge.frontdoor.listen)
+    for source in regions:
+        if source.balancer is not None:
+            _check_proxy_headers(source.document, ("balancer",), source.balancer.listen)
+
+
+def _check_proxy_headers(document: Document, owner: KeyPath, listeners: Sequence[Listener]) -> None:
+    """Report public listeners with `proxy_protocol: true`, at which `allow` and limits are void."""
+    for index, listener in enumerate(listeners):
+        path = *owner, "listen", index, "proxy_protocol"
+        if listener.address.startswith(UNIX) or document.at(*path) is not True:
+            continue
+        host, _ = split_host_port(listener.address)
+        if not (is_loopback(host) or is_private(host)):
+            everyone = '["::/0"]' if ":" in host else "[0.0.0.0/0]"
+            document.tolerate(
+                path,
+                f"anyone who reaches {listener.address} can claim any client address",
+                f"list the networks of your proxies; or write `{everyone}` if a firewall keeps "
+                "others out",
+            )

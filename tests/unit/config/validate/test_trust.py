@@ -1,0 +1,40 @@
+"""Settings that would trust strangers are errors, until the file says what is meant."""
+
+import json
+
+import pytest
+
+from tests.support.config.config_files import CLUSTER, EAST, tolerated
+
+
+@pytest.mark.parametrize(
+    ("address", "senders", "is_error"),
+    [
+        ("0.0.0.0:81", True, True),
+        ("[::]:81", True, True),
+        ("198.51.100.10:81", True, True),
+        ("0.0.0.0:81", ["10.0.0.5"], False),
+        ("0.0.0.0:81", ["0.0.0.0/0", "::/0"], False),
+        ("10.0.0.9:81", True, False),
+        ("127.0.0.1:81", True, False),
+        ("unix:/run/gslb.sock", True, False),
+    ],
+)
+@pytest.mark.parametrize("owner", ["balancer", "edge.frontdoor", "edges.edge-1.frontdoor"])
+def test_proxy_headers_from_anyone(tmp_path, owner, address, senders, is_error):
+    def errors(value):
+        listener = f'{{address: "{address}", proxy_protocol: {value}}}'
+        own_door = f"edge-1: {{frontdoor: {{listen: [{listener}]}}}}"
+        files = {
+            "balancer": {
+                "east.yaml": EAST.replace('["0.0.0.0:80"]', f'[{listener}, "0.0.0.0:80"]')
+            },
+            "edge.frontdoor": {"gslb.yaml": CLUSTER.replace('"127.0.0.1:8080"', listener)},
+            "edges.edge-1.frontdoor": {"gslb.yaml": CLUSTER.replace("edge-1: {}", own_door)},
+        }
+        return tolerated(tmp_path, files[owner])
+
+    found = errors(json.dumps(senders))
+    assert [error.path for error in found] == [f"{owner}.listen[0].proxy_protocol"] * is_error
+    for error in found:
+        assert errors(error.remedy.split("`")[1]) == []
