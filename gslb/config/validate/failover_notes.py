@@ -20,7 +20,6 @@ from gslb.steering.policies.failover import Failover
 from gslb.steering.restrictions import follows_leader
 
 MYSQL_PORT = 3306
-SMTP_PORTS = frozenset({25, 465, 587})
 
 
 def failover_notes(config: Config, plan: Plan) -> Iterator[Remark]:
@@ -30,7 +29,6 @@ def failover_notes(config: Config, plan: Plan) -> Iterator[Remark]:
     yield from _note_service_checks(config, plan)
     yield from _note_listener_checks(config)
     yield from _note_unnamed_tcp_pools(config)
-    yield from _note_open_relays(config)
     yield from _note_health_checks(config)
 
 
@@ -164,24 +162,6 @@ def _note_unnamed_tcp_pools(config: Config) -> Iterator[Remark]:
             affected,
             "a region with only TCP pools is up while any of them has a "
             "server. Name the service's own pool in `tcp_pool`, so that it fails over without it",
-        )
-
-
-def _note_open_relays(config: Config) -> Iterator[Remark]:
-    """Note mail servers that can't tell clients from the node, which is often in `mynetworks`."""
-    affected = [
-        f"{region}/{name}"
-        for region, balancer in config.balancers.items()
-        for name in sorted(balancer.tcp_pools)
-        if "proxy_protocol" not in balancer.pools[name].model_fields_set
-        and any(server.port in SMTP_PORTS for server in balancer.pools[name].servers)
-    ]
-    if affected:
-        yield from about(
-            affected,
-            "the mail servers see the node's address for all clients. If "
-            "they trust it, anybody can relay mail. Write `proxy_protocol: v1` and enable it at "
-            "the servers, or `proxy_protocol: null` to accept that",
         )
 
 

@@ -11,10 +11,12 @@ from gslb.config.files.source import Source
 from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import KeyPath
-from gslb.config.schema.region import RegionFile
+from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.model import UNIX, Listener
 from gslb.model.regions import is_private
 from gslb.model.units import split_host_port
+
+SMTP_PORTS = frozenset({25, 465, 587})
 
 
 def check_trust(main: Document, regions: Sequence[Source[RegionFile]], config: Config) -> None:
@@ -25,6 +27,7 @@ def check_trust(main: Document, regions: Sequence[Source[RegionFile]], config: C
     for source in regions:
         if source.balancer is not None:
             _check_proxy_headers(source.document, ("balancer",), source.balancer.listen)
+            _check_mail_pools(source.document, source.balancer)
 
 
 def _check_proxy_headers(document: Document, owner: KeyPath, listeners: Sequence[Listener]) -> None:
@@ -41,4 +44,21 @@ def _check_proxy_headers(document: Document, owner: KeyPath, listeners: Sequence
                 f"anyone who reaches {listener.address} can claim any client address",
                 f"list the networks of your proxies; or write `{everyone}` if a firewall keeps "
                 "others out",
+            )
+
+
+def _check_mail_pools(document: Document, balancer: BalancerSection) -> None:
+    """Report mail servers that can't tell clients from the node, which is often in `mynetworks`."""
+    for name in sorted(balancer.tcp_pools):
+        pool = balancer.pools[name]
+        ports = {server.port for server in pool.servers}
+        if pool.discovery is not None and pool.discovery.port is not None:
+            ports.add(pool.discovery.port)
+        if "proxy_protocol" not in pool.model_fields_set and ports & SMTP_PORTS:
+            document.tolerate(
+                ("balancer", "pools", name),
+                "these mail servers see the node's address for all clients. If they trust it, "
+                "anybody can relay mail",
+                "write `proxy_protocol: v1`, and enable it at the servers; or "
+                "`proxy_protocol: null` if they don't trust the node",
             )

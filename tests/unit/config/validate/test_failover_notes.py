@@ -63,14 +63,6 @@ def test_a_check_that_never_logs_in_to_mysql(check, east, count):
     assert [note[:15] for note in check(east=east)] == ["east/web: MySQL"] * count
 
 
-def test_mail_servers_that_do_not_see_their_clients(check):
-    mail = WITH_TCP.replace("port: 80", "port: 25")
-    [note] = check(east=mail)
-    assert note.startswith("east/web: the mail servers see the node's address")
-    for choice in "v1", "null":
-        assert check(east=f"{mail}      proxy_protocol: {choice}") == []
-
-
 def test_a_pool_that_only_seems_strict(check):
     [note] = check(east=EAST + CAUTIOUS)
     assert note.startswith("east/web: despite `initial: down`")

@@ -38,3 +38,18 @@ def test_proxy_headers_from_anyone(tmp_path, owner, address, senders, is_error):
     assert [error.path for error in found] == [f"{owner}.listen[0].proxy_protocol"] * is_error
     for error in found:
         assert errors(error.remedy.split("`")[1]) == []
+
+
+@pytest.mark.parametrize(
+    "servers", ["servers: [{host: 10.0.0.2, port: 25}]", "discover: {name: mx.test, port: 587}"]
+)
+def test_mail_servers_that_do_not_see_their_clients(tmp_path, servers):
+    east = EAST.replace('"0.0.0.0:80"', '"0.0.0.0:80", {address: "0.0.0.0:25", tcp: mail}')
+    east = east.replace("  pools:", "  routes: [{pool: web}]\n  pools:")
+    east += f"    mail:\n      {servers}\n"
+    [error] = tolerated(tmp_path, {"east.yaml": east})
+    assert error.path == "balancer.pools.mail"
+    for choice in error.remedy.split("`")[1::2]:
+        assert tolerated(tmp_path, {"east.yaml": f"{east}      {choice}\n"}) == []
+    other_port = east.replace("port: 25", "port: 993").replace("port: 587", "port: 993")
+    assert tolerated(tmp_path, {"east.yaml": other_port}) == []
