@@ -144,9 +144,6 @@ def load(
     if main.model is not None:
         check_secrets(main.document, main.model)
     documents = [main.document, *(source.document for source in regions)]
-    if config is not None and not any(one.problems for one in documents):
-        check_plaintext(main.document, regions, config)
-        check_trust(main.document, regions, config)
     if keys is not None and keys.files:
         check_keys(main, regions, keys, config)
         check_password_files(regions, keys)
@@ -157,6 +154,9 @@ def load(
         check_reachability(main, regions, keys)
         if config is not None:
             check_ds_records(main.document, config)
+    if config is not None and not any(one.problems for one in documents):
+        check_plaintext(main.document, regions, config)
+        check_trust(main.document, regions, config)
     # Commands that only talk to a node pass no `keys`, and may not have compiled the zones.
     if keys is not None and config is not None and not any(one.problems for one in documents):
         check_region_names(main.document, config)

@@ -107,7 +107,6 @@ def all_notes(config: Config) -> list[Remark]:
         *hidden_name_notes(plan),
         *_note_public_names(config, plan),
         *_note_services_outside_zones(config),
-        *_note_untrusted_proxies(config),
         *_note_missing_geo(config),
         *_note_missing_families(config, plan),
         *_note_spare_addresses(plan),
@@ -447,23 +446,6 @@ def _note_unchecked_ports(config: Config) -> Iterator[Remark]:
 
 def _checks_content(rule: CheckRule | None) -> bool:
     return rule is not None and isinstance(rule.check, HttpCheck | ExecCheck)
-
-
-def _note_untrusted_proxies(config: Config) -> Iterator[Remark]:
-    """Note regions behind a balancer that terminates TLS and isn't a trusted proxy."""
-    for name, balancer in config.balancers.items():
-        has_tls = any(listen.is_https for listen in balancer.listen)
-        if (
-            config.regions[name].url.startswith("https:")
-            and not has_tls
-            and not balancer.trusted_proxies
-        ):
-            yield Remark(
-                name,
-                "`url` is https, but no listener has TLS. If another balancer terminates "
-                "TLS, list its addresses in `balancer.trusted_proxies`: otherwise servers see one "
-                "client, without TLS",
-            )
 
 
 def _note_missing_targets(config: Config, plan: Plan) -> Iterator[str]:

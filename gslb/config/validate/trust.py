@@ -26,6 +26,7 @@ def check_trust(main: Document, regions: Sequence[Source[RegionFile]], config: C
         _check_proxy_headers(main, ("edges", name, "frontdoor"), edge.frontdoor.listen)
     for source in regions:
         if source.balancer is not None:
+            _check_tls_proxy(source.document, config.regions[source.region].url, source.balancer)
             _check_proxy_headers(source.document, ("balancer",), source.balancer.listen)
             _check_mail_pools(source.document, source.balancer)
 
@@ -62,3 +63,17 @@ def _check_mail_pools(document: Document, balancer: BalancerSection) -> None:
                 "write `proxy_protocol: v1`, and enable it at the servers; or "
                 "`proxy_protocol: null` if they don't trust the node",
             )
+
+
+def _check_tls_proxy(document: Document, url: str, balancer: BalancerSection) -> None:
+    """Report a proxy that ends TLS and isn't trusted. An `allow` for its network would admit all."""
+    if not url.startswith("https:") or "trusted_proxies" in balancer.model_fields_set:
+        return
+    if not any(one.tls or one.proxy_networks for one in balancer.listen if not one.pool):
+        document.tolerate(
+            ("url",),
+            "no listener has TLS, so a proxy must end it, and `allow`, limits and servers would "
+            "take that proxy for the client",
+            "list its addresses in `balancer.trusted_proxies`; or write `trusted_proxies: []` if "
+            "its connections come from the clients' own addresses",
+        )

@@ -200,21 +200,6 @@ def test_names_that_dns_or_regions_do_not_know(tmp_path, record, aliases, expect
 
 
 @pytest.mark.parametrize(
-    ("url", "listen", "is_noted"),
-    [
-        ("https", "", True),
-        ("http", "", False),
-        ("https", "trusted_proxies: [10.0.0.5]", False),
-    ],
-)
-def test_a_balancer_before_a_region_that_is_not_trusted(tmp_path, url, listen, is_noted):
-    west = WEST.replace('url: "http:', f'url: "{url}:').replace(
-        "balancer:\n", f"balancer:\n  {listen}\n"
-    )
-    assert any("trusted_proxies" in note for note in notes_of(tmp_path, west=west)) is is_noted
-
-
-@pytest.mark.parametrize(
     ("kind", "data", "missing"),
     [
         ("MX", "10 mial", "mial.example.com"),

@@ -53,3 +53,17 @@ def test_mail_servers_that_do_not_see_their_clients(tmp_path, servers):
         assert tolerated(tmp_path, {"east.yaml": f"{east}      {choice}\n"}) == []
     other_port = east.replace("port: 25", "port: 993").replace("port: 587", "port: 993")
     assert tolerated(tmp_path, {"east.yaml": other_port}) == []
+
+
+def test_a_proxy_that_ends_tls_is_not_taken_for_the_client(tmp_path):
+    def errors(east):
+        return tolerated(tmp_path, {"east.yaml": east})
+
+    east = EAST.replace("http://", "https://")
+    [error] = errors(east)
+    assert (error.path, "trusted_proxies" in error.remedy) == ("url", True)
+    for proxies in "[10.0.0.5]", "[]":
+        assert errors(f"{east}  trusted_proxies: {proxies}\n") == []
+    tls = "tls: {certificates: [{certificate: a.pem, key: a.key}]}"
+    for setting in tls, "proxy_protocol: [10.0.0.5]":
+        assert errors(east.replace('"0.0.0.0:80"', f'{{address: "0.0.0.0:80", {setting}}}')) == []
