@@ -63,7 +63,8 @@ services:
   www.example.com: {regions: [eu]}
   "*.apps.example.com": {regions: [eu]}
   "*.k8s.example.com":
-    {regions: [eu, us], from: kubernetes, static_claims: {eu: [], us: [m.n.k8s.example.com]}}
+    {regions: [eu, us], from: kubernetes, namespaces: ['*'],
+     static_claims: {eu: [], us: [m.n.k8s.example.com]}}
   both.example.com: {regions: [eu, us], steering: [failover, {limit: {regions: 2}}]}
   "*.named.example.com": {regions: [named]}
   cname.example.com: {regions: [cname]}

@@ -97,7 +97,7 @@ def prepare(cluster: Cluster) -> None:
     services = {
         f"api.{ZONE}": {"regions": ["virginia", "mumbai"], "check": check, "addresses": direct},
         f"shop.{ZONE}": {"regions": both, "steering": ["failover"], "failback": "manual"},
-        APPS: {"regions": both, "from": "kubernetes"},
+        APPS: {"regions": both, "from": "kubernetes", "namespaces": ["*"]},
         DATABASE: leader,
     }
     records = [

@@ -66,7 +66,7 @@ class ChangingClaims:
     def __init__(self, cluster: Cluster, seed: int) -> None:
         self._cluster = cluster
         self._chance = random.Random(seed)
-        service = {"regions": ["dublin", "virginia"], "from": "kubernetes"}
+        service = {"regions": ["dublin", "virginia"], "from": "kubernetes", "namespaces": ["*"]}
         cluster.file("gslb.yaml").update("services", **{APPS: service})
         self._replicas = [add_watcher(cluster, "dublin") for _ in range(2)]
         add_watcher(cluster, "virginia", claim(IN_BOTH), claim(IN_VIRGINIA))

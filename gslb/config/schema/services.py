@@ -242,7 +242,10 @@ class ServiceSection(Section):
     )
     namespaces: Annotated[
         tuple[NamespacePattern, ...], Strict(False), MinLen(1), MaxLen(NAMESPACES_MAX)
-    ] = Field(("*",), description="the namespaces that may claim its names; `*` is anything")
+    ] = Field(
+        ("*",),
+        description="the namespaces that may claim its names, required with `from`; `*` is anything",
+    )
     static_claims: dict[
         Name, Annotated[tuple[HostPattern, ...], Strict(False), MaxLen(STATIC_CLAIMS_MAX)]
     ] = Field(

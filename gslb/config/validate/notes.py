@@ -111,7 +111,6 @@ def all_notes(config: Config) -> list[Remark]:
         *_note_missing_families(config, plan),
         *_note_spare_addresses(plan),
         *_note_wildcard_urls(config),
-        *_note_open_claims(config),
         *_note_unchecked_mirrors(config),
         *_note_unchecked_ports(config),
         *guard_notes(config, tables),
@@ -182,16 +181,6 @@ def _note_unshared_updates(config: Config) -> Iterator[str]:
             yield (
                 f"{name} has `updates`, but only the edge that receives an update will serve it. "
                 "Several edges need both state.redis and secrets.cluster: see docs/concepts/state.md"
-            )
-
-
-def _note_open_claims(config: Config) -> Iterator[Remark]:
-    for name, service in config.services.items():
-        if service.source and "namespaces" not in service.model_fields_set:
-            yield Remark(
-                name,
-                "it has no `namespaces`, so whoever can create an Ingress in any namespace can "
-                'attract its clients. List the namespaces, or write ["*"] if all are trusted',
             )
 
 

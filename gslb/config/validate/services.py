@@ -144,6 +144,12 @@ def _check_claims(document: Document, path: KeyPath, name: str, service: Service
         for key in sorted(service.model_fields_set & {"namespaces", "static_claims"}):
             document.add_at((*path, key), "nobody can claim this name", "add `from: kubernetes`")
         return
+    if "namespaces" not in service.model_fields_set:
+        document.tolerate(
+            (*path, "namespaces"),
+            "without this key, an Ingress in any namespace can attract the service's clients",
+            'list the namespaces that may claim its names; or write `["*"]` if you trust all',
+        )
     if follows_leader(service.steering):
         message = "the policy `leader` follows its check, and not claims"
         document.add_at((*path, "from"), message, "leave `from` out")

@@ -98,7 +98,7 @@ def test_a_node_whose_reports_are_not_understood_is_named_with_both_versions(
 
 def test_a_kubernetes_watcher_that_is_not_understood_is_named_too(new_cluster, monkeypatch):
     cluster = new_cluster(servers_per_region=1)
-    service = {"regions": ["dublin"], "from": "kubernetes"}
+    service = {"regions": ["dublin"], "from": "kubernetes", "namespaces": ["*"]}
     cluster.file("gslb.yaml").update("services", **{APPS: service})
     add_watcher(cluster, "dublin", claim(IN_BOTH))
     start(cluster)

@@ -56,7 +56,8 @@ def prepare(new_cluster, *, has_nodes=False, region_count=2, edge_count=1, **ser
     regions = cluster.topology.regions
     for region in () if has_nodes else regions:
         use_other_balancer(cluster, region)
-    service = {"regions": regions, "from": "kubernetes", "steering": ["failover"], **service}
+    defaults = {"from": "kubernetes", "namespaces": ["*"], "steering": ["failover"]}
+    service = {"regions": regions, **defaults, **service}
     cluster.file("gslb.yaml").update("services", **{APPS: service})
     cluster.file("gslb.yaml").update(f"zones/{ZONE}", records=POINTERS)
     dublin = add_watcher(cluster, "dublin", claim(IN_BOTH))

@@ -3,11 +3,10 @@
 import pytest
 
 from gslb.config.compile.plan import compile_plan
-from gslb.config.validate.notes import all_notes
 from gslb.control.dns.claims.admission import Admission, merge_namespaces
 from gslb.control.dns.claims.codec import summarize
 from gslb.control.dns.claims.models import Backend, Claim
-from tests.support.config.config_files import changed, loaded, problems
+from tests.support.config.config_files import changed, loaded, problems, tolerated
 
 SERVICES = """services:
   "*.example.com": {regions: [west, east], from: kubernetes, namespaces: [team-*]}
@@ -125,11 +124,13 @@ def test_only_the_last_labels_of_a_deep_host_are_examined(admission, monkeypatch
     assert [name.count(".") < 10 for name in examined] == [True]
 
 
-def test_check_notes_the_services_that_every_namespace_may_claim(tmp_path):
+def test_a_service_must_say_which_namespaces_may_claim_it(tmp_path):
     trusting = '  all.example.com: {regions: [west], from: kubernetes, namespaces: ["*"]}\n'
-    config = loaded(tmp_path, with_services(SERVICES + trusting))
-    noted = [note.subject for note in all_notes(config) if "`namespaces`" in note.text]
-    assert noted == ["*.east.example.com", "*.vm.example.com"]
+    errors = tolerated(tmp_path, with_services(SERVICES + trusting))
+    assert [error.path for error in errors] == [
+        "services.*.east.example.com.namespaces",
+        "services.*.vm.example.com.namespaces",
+    ]
 
 
 def test_a_static_wildcard_joins_the_claimed_names_of_its_service(admission):
