@@ -31,6 +31,7 @@ from gslb.config.validate.guards import check_guards
 from gslb.config.validate.headers import check_headers
 from gslb.config.validate.hosts import check_hosts
 from gslb.config.validate.keys import check_keys
+from gslb.config.validate.locations import check_countries, check_subdivisions
 from gslb.config.validate.logins import check_logins
 from gslb.config.validate.nginx_syntax import check_nginx_syntax
 from gslb.config.validate.password_files import check_password_files
@@ -38,7 +39,6 @@ from gslb.config.validate.plaintext import check_plaintext
 from gslb.config.validate.reachability import check_reachability
 from gslb.config.validate.secrets import check_secrets
 from gslb.config.validate.services import check_region_names
-from gslb.config.validate.subdivisions import check_subdivisions
 from gslb.config.validate.trust import check_trust
 from gslb.config.validate.urls import check_urls
 from gslb.config.yaml_tree import YamlMapping
@@ -163,6 +163,7 @@ def load(
         if keys.now is not None:
             check_logins(main, regions, config)
     if (keys is not None or strict) and config is not None:
+        check_countries(main.document, config)
         check_subdivisions(main.document, config)
         if not any(one.problems for one in documents):
             check_headers(main, regions, config)

@@ -69,8 +69,6 @@ TARGETS = {
 RANKING = (Failover, Nearest, Weighted)
 # One note shows at most this many names.
 NAMES_MAX = 5
-# These country codes are in common use, but aren't those of ISO 3166-1.
-COMMON_MISTAKES = {"UK": "GB", "EL": "GR"}
 
 
 def alert_notes(config: Config) -> Iterator[str]:
@@ -98,7 +96,6 @@ def all_notes(config: Config) -> list[Remark]:
         *_note_unused_dnssec_keys(config),
         *missing_ds_notes(config),
         *_note_distant_locations(config),
-        *_note_unknown_countries(config),
         *_note_discarded_rankings(config),
         *_note_unshared_updates(config),
         *_note_https_records(config),
@@ -199,29 +196,6 @@ def _note_distant_locations(config: Config) -> Iterator[str]:
                 f"{away_km:,.0f} km from the centre of {location.country}. South and west have a "
                 "minus sign"
             )
-
-
-def _note_unknown_countries(config: Config) -> Iterator[Remark]:
-    """Note rules for country codes that don't exist, such as ``UK``: they match no client."""
-    for name, service in config.services.items():
-        codes = {
-            location.partition(" ")[2]
-            for location in service.by_location.rule()
-            if not location.startswith("continent")
-        }
-        for chain in (service.steering, *service.by_location.rule().values()):
-            for policy in chain:
-                if isinstance(policy, Geo):
-                    codes |= policy.countries.keys() | policy.subdivisions.keys()
-
-        for code in sorted({location[:2] for location in codes}):
-            if centroid(code) is None:
-                hint = (
-                    f" (did you mean {COMMON_MISTAKES[code]}?)" if code in COMMON_MISTAKES else ""
-                )
-                yield Remark(
-                    name, f"no country has the code {code}{hint}, so its rule matches no client"
-                )
 
 
 def _note_missing_geo(config: Config) -> Iterator[Remark]:

@@ -98,26 +98,6 @@ def test_a_region_far_from_its_country(tmp_path, location, is_near):
 
 
 @pytest.mark.parametrize(
-    ("rules", "codes"),
-    [
-        ("steering: [{geo: {countries: {GB: [west], XK: [east]}}}, nearest]", ""),
-        (
-            "steering: [{geo: {countries: {UK: [west]}, subdivisions: {QQ-1: [east]}}}, nearest]",
-            "QQ UK",
-        ),
-        (
-            "steering: [nearest]\n    by_location: {countries: {EL: [nearest]}, continents: {EU: [nearest]}}",
-            "EL",
-        ),
-    ],
-)
-def test_rules_for_countries_that_do_not_exist(tmp_path, rules, codes):
-    messages = notes_of(tmp_path, gslb=CLUSTER.replace("steering: [nearest]", rules, 1))
-    assert [note.partition("code ")[2][:2] for note in messages] == codes.split()
-    assert all("did you mean" in note for note in messages if "QQ" not in note)
-
-
-@pytest.mark.parametrize(
     ("chain", "undone_by"),
     [
         ("[{cidr: {networks: {192.0.2.0/24: [east, west]}}}, nearest]", ["cidr"]),

@@ -1,4 +1,4 @@
-"""Reports rules for subdivisions that no client can have. Such a fence would be open."""
+"""Reports rules for locations that no client can have. Such a fence would be open."""
 
 from collections.abc import Collection, Iterable, Iterator
 
@@ -10,8 +10,34 @@ from gslb.config.schema.services import ServiceSection
 from gslb.config.validate.zones import path_of
 from gslb.errors import GeoError
 from gslb.model import Policy
+from gslb.steering.geo.centroids import centroid
 from gslb.steering.geo.database import Database
 from gslb.steering.geo.subdivisions import search, subdivisions_named
+from gslb.steering.policies.geo import Geo
+
+# These country codes are in common use, but aren't those of ISO 3166-1.
+COMMON_MISTAKES = {"UK": "GB", "EL": "GR"}
+
+
+def check_countries(document: Document, config: Config) -> None:
+    """Check the rules of `geo` and `by_location`. restrictions.py checks those of fences."""
+    corrected = {correction.country for correction in config.geo.corrections.values()}
+    for name, service in config.services.items():
+        path = path_of(document, "services", name)
+        rules: dict[KeyPath, Iterable[str]] = {
+            policy_path: policy.countries
+            for policy_path, policy in _policies(service, path)
+            if isinstance(policy, Geo)
+        }
+        rules[*path, "by_location"] = service.by_location.countries
+        for owner, codes in rules.items():
+            for code in codes:
+                if centroid(code) is None and code not in corrected:
+                    document.tolerate(
+                        (*owner, "countries", code),
+                        f"no country has the code {code}, so this rule matches no client",
+                        f"write {COMMON_MISTAKES.get(code, 'its ISO 3166-1 code')}, or remove it",
+                    )
 
 
 def check_subdivisions(document: Document, config: Config) -> None:
@@ -44,18 +70,22 @@ def check_subdivisions(document: Document, config: Config) -> None:
 
 def _rules(service: ServiceSection, path: KeyPath) -> Iterator[tuple[KeyPath, str]]:
     """Yield the path and the code of each rule for a subdivision."""
-
-    def in_chain(chain: Iterable[Policy], *keys: str) -> Iterator[tuple[KeyPath, str]]:
-        for index, policy in enumerate(chain):
-            for code in subdivisions_named(policy):
-                yield (*path, *keys, index, policy.name, "subdivisions", code), code
-
-    yield from in_chain(service.steering, "steering")
+    for policy_path, policy in _policies(service, path):
+        for code in subdivisions_named(policy):
+            yield (*policy_path, "subdivisions", code), code
     for code in service.by_location.subdivisions:
         yield (*path, "by_location", "subdivisions", code), code
+
+
+def _policies(service: ServiceSection, path: KeyPath) -> Iterator[tuple[KeyPath, Policy]]:
+    """Yield each policy of a service, with the path of its options."""
+    chains: dict[KeyPath, Iterable[Policy]] = {("steering",): service.steering}
     for kind in type(service.by_location).model_fields:
         for location, chain in getattr(service.by_location, kind).items():
-            yield from in_chain(chain, "by_location", kind, location)
+            chains["by_location", kind, location] = chain
+    for keys, chain in chains.items():
+        for index, policy in enumerate(chain):
+            yield (*path, *keys, index, policy.name), policy
 
 
 def _remedy(country: str, known: Collection[str]) -> str:
