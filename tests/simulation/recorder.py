@@ -110,6 +110,7 @@ def prepare(cluster: Cluster) -> None:
     file.update(f"zones/{ZONE}", records=records, secondaries=[{"addresses": [address("clients")]}])
     file.add("zones/example.net", {"nameservers": file.get(f"zones/{ZONE}/nameservers")})
     use_other_balancer(cluster, "mumbai", f"lb.{ZONE}", allow_plaintext=True)
+    cluster.file("mumbai.yaml").add("guarded_services", [f"www.{ZONE}"])
     add_watcher(cluster, "dublin", claim(IN_BOTH))
 
     cluster.add("cloud", partial(Cloud, cluster=cluster))
@@ -132,6 +133,7 @@ def prepare(cluster: Cluster) -> None:
     file.add("balancer/pools/database", {"role": "primary", "servers": [database], "health": check})
     listener = {"address": f"0.0.0.0:{CACHE_PORT}", "tcp": "cache"}
     file.update("balancer", listen=[*file.get("balancer/listen"), listener])
+    file.update("balancer", routes=[{"match": {}, "pool": "web", "may_bypass": ["/admin/*"]}])
 
 
 class Recorder:

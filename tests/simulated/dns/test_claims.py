@@ -318,7 +318,7 @@ def test_a_change_that_takes_all_claims_from_a_name_needs_confirmation(
     cluster.kill("edge-1")
     cluster.start("edge-1")
     assert cluster.until(lambda: region_of(cluster, IN_VIRGINIA), 5) == "virginia"
-    reload(cluster, "--accept", "no-claim")
+    reload(cluster, "--accept", "no-claim,no-answer" if records else "no-claim")
     assert cluster.api(f"/claims?search={IN_VIRGINIA}")["total"] == 0
 
 
