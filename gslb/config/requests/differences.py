@@ -70,11 +70,13 @@ def differences(
         like = _common(routes)
         if sample := _sample(old, new, host, pair):
             yield RequestDifference(like, sample, old.outcome(sample), new.outcome(sample))
-            # A redirect in the place of a guard admits nobody, but it no longer closes /ADMIN.
+            # A response in the place of a guard admits nobody, but it may not close /ADMIN, or /a for /a/.
             before, after = pair
             if before is not None and before.is_restricted and not (after and after.pools):
-                other = sample._replace(path=sample.path.swapcase())
-                yield RequestDifference(like, other, old.outcome(other), new.outcome(other), True)
+                for path in dict.fromkeys((sample.path.swapcase(), sample.path.rstrip("/") or "/")):
+                    one = sample._replace(path=path)
+                    if one != sample:
+                        yield RequestDifference(like, one, old.outcome(one), new.outcome(one), True)
         for guard in (route for route in routes if route.guards_below):
             yield from _below(old, new, host, guard, routes)
 

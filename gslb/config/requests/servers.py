@@ -28,15 +28,15 @@ from gslb.config.requests.ways_around import (
     ALL_PATHS,
     HostGuard,
     Way,
-    earlier_ways,
     is_exception,
     lacking,
     route_without_fields,
     waived,
+    ways_within_hosts,
 )
 from gslb.config.schema.pool import PoolSection
 from gslb.http.request import host_name
-from gslb.model import AccessPolicy, Listener, Route
+from gslb.model import AccessPolicy, ForwardAuth, Listener, Route
 
 WAYS_MAX = 10  # for one route. The next ones are reported once these are closed.
 
@@ -116,7 +116,7 @@ def _pools_by_server(*tables: RouteTable) -> list[tuple[tuple[str, ...], tuple[s
 
 
 def ways_in_regions(tables: Iterable[RouteTable], count_max: int) -> Iterator[Way]:
-    """Yield for each region up to a number of ways by an earlier route, and as many to its servers.
+    """Yield for each region up to a number of ways within a host, and as many to its servers.
 
     Most regions differ only in their addresses. If one of those has no way, the others have none.
     """
@@ -134,7 +134,10 @@ def ways_in_regions(tables: Iterable[RouteTable], count_max: int) -> Iterator[Wa
             tuple(_pools_by_server(table, table)),
         )
         if outline not in without_ways:
-            searches = earlier_ways(table), _Search(table, table).ways(lambda _host, _pool: True)
+            searches = (
+                ways_within_hosts(table),
+                _Search(table, table).ways(lambda _host, _pool: True),
+            )
             ways = [way for search in searches for way in islice(search, count_max)]
             yield from ways
             if not ways:
@@ -419,7 +422,7 @@ def _guarded_paths(table: RouteTable) -> Iterator[_Guarded]:
                 # Below a guard's own path, there may be another application that it wasn't meant for.
                 if target is None or set(target.pools).isdisjoint(route.pools or target.pools):
                     continue
-                if not _is_optional(table, site, like, target):
+                if not (_is_optional(table, site, like, target) or _leads_to_sign_on(site, route)):
                     yield _Guarded(HostGuard.of(table, site, route), route, Paths.of(like), target)
 
 
@@ -433,6 +436,17 @@ def _is_optional(table: RouteTable, site: Website, guard: Route, target: Route) 
     if other is None or other.is_outage:
         return other is not None
     return guard.refuses_all and not set(other.pools).isdisjoint(target.pools)
+
+
+def _leads_to_sign_on(site: Website, route: Route) -> bool:
+    """Return whether a route serves its site's login page, with only the guards of the whole site.
+
+    Other sites share that sign-on service, and have other clients.
+    """
+    last = site.routes[-1]
+    auth = last.access.auth
+    is_login_page = isinstance(auth, ForwardAuth) and route.pools == (auth.pool,) != last.pools
+    return is_login_page and not lacking(last, route)
 
 
 def _entries(table: RouteTable) -> Iterator[_Entry]:

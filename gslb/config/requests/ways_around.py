@@ -2,7 +2,8 @@
 
 A guard protects certain paths of certain servers. There are three ways around it:
 
-- An earlier route takes requests that the guard matches (`earlier_ways`).
+- An earlier route takes requests that the guard matches, or another listener doesn't ask for its
+  certificate (`ways_within_hosts`).
 - Another route or a TCP listener delivers the same paths to the same servers, for another host or by
   a rewrite (servers.py).
 - Another region of the service lacks the guard (`region_ways`).
@@ -13,7 +14,7 @@ A route that names a part of the guard's paths on the same host, such as `/admin
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import replace
-from itertools import permutations
+from itertools import chain, permutations, product
 from typing import Literal, NamedTuple
 
 from gslb.config.requests.differences import (
@@ -69,7 +70,7 @@ class Way(NamedTuple):
         guarded_pools: Those that the guard protects, if the way ends at one of their servers.
     """
 
-    kind: Literal["order", "host", "rewrite", "tcp", "region"]
+    kind: Literal["order", "listener", "host", "rewrite", "tcp", "region"]
     table: RouteTable
     sample: Sample
     route: Route | None
@@ -187,7 +188,12 @@ def _taken_request(table: RouteTable, site: Website, route: Route, rule: Route) 
     return next(filter(None, samples), None)
 
 
-def earlier_ways(table: RouteTable) -> Iterator[Way]:
+def ways_within_hosts(table: RouteTable) -> Iterator[Way]:
+    """Find the requests for a guard's own host and path that avoid it, unless that is intended."""
+    return filter(None, map(_unless_intended, chain(_earlier_ways(table), _listener_ways(table))))
+
+
+def _earlier_ways(table: RouteTable) -> Iterator[Way]:
     """Find the routes that take the requests of a later guard, whichever servers they have."""
     taken = taken_requests(
         table, lambda route, rule: bool(lacking(route, rule)), lambda route: route.is_guard
@@ -198,9 +204,26 @@ def earlier_ways(table: RouteTable) -> Iterator[Way]:
         if rule.refuses_all:
             expected = replace(expected, refused_by=rule)
         lifted = table.outcome_of(sample).lifts(expected, table.access)
-        way = Way("order", table, sample, route, guard, lifted, route.pools[0])
-        if rest := _unless_intended(way):
-            yield rest
+        yield Way("order", table, sample, route, guard, lifted, route.pools[0])
+
+
+def _listener_ways(table: RouteTable) -> Iterator[Way]:
+    """Find the paths that need a certificate at one listener, and nothing at all at another.
+
+    Other guards may well be for one listener. But a certificate needs a listener that asks for it, so
+    naming that one doesn't say that the rest is meant to be open.
+    """
+    for site in table.sites if table.has_guards else ():
+        rules = (one for one in site.routes if one.listener and one.access.requires_certificate)
+        for rule, listener in product(rules, table.listeners):
+            sample = find_sample(Sample(site.host, listener), [Paths.of(rule)], [rule])
+            if sample is None or (outcome := table.outcome_of(sample)).route is None:
+                continue
+            pools = [pool for pool in outcome.route.pools if pool in rule.pools]
+            is_open = not outcome.demands.within(table.access).kinds - {"deny"}
+            if pools and outcome.server_path and is_open:
+                guard, lifted = HostGuard.of(table, site, rule), set[Kind](["client_certificate"])
+                yield Way("listener", table, sample, outcome.route, guard, lifted, pools[0])
 
 
 # Other regions

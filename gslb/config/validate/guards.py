@@ -142,6 +142,7 @@ def _remedy(ways: Sequence[Way]) -> tuple[str, bool]:
     paths = some_names(labels)
     closing = {
         "order": f"put the guard of {paths} before this route, or give this one the same guard",
+        "listener": f"let an earlier route respond with 403 for {paths} at this listener",
         "host": f"give {paths} the same guard for this host, or respond with 403 there",
         "rewrite": f"let an earlier route respond with 403 for paths like {way.sample.path}",
         "tcp": "remove this listener, or let it forward to another port of the servers",

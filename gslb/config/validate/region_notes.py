@@ -32,7 +32,6 @@ def region_notes(config: Config) -> Iterator[Remark | str]:
             *_note_servers(balancer),
             *_note_redirects(balancer),
             *_note_paths(config, name),
-            *_note_other_listeners(balancer),
             *_note_splits(balancer),
         )
         yield from (Remark(name, note) for note in notes)
@@ -216,30 +215,6 @@ def _note_splits(balancer: BalancerSection) -> Iterator[str]:
             yield (
                 f"all users of a split end up in {', '.join(sorted(pools & sticky))}, because its "
                 "other pools set no session cookie. Give them `sticky`, or write `by` in the route"
-            )
-
-
-def _note_other_listeners(balancer: BalancerSection) -> Iterator[str]:
-    """Note protected routes whose requests fall through to an open route at other listeners."""
-    open_routes = [
-        route
-        for route in balancer.routes
-        if route.match.takes_all and not route.requires_certificate
-    ]
-    exposed = {pool for route in open_routes for pool in route.pool_names}
-    answered = {
-        (route.match.hosts, route.match.paths) for route in balancer.routes if route.respond
-    }
-    for route in balancer.routes:
-        if not (route.requires_certificate and route.match.listener):
-            continue
-        if (route.match.hosts, route.match.paths) in answered:
-            continue
-        for pool in sorted(exposed.intersection(route.pool_names)):
-            yield (
-                f"the pool {pool} requires a client certificate at the listener "
-                f"{route.match.listener}, but another route serves all its paths without one. "
-                "For other listeners, add a route with the same host and path that responds 403"
             )
 
 

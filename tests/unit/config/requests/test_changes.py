@@ -132,6 +132,11 @@ def test_a_change_in_one_region_names_it():
         (site(LITERAL), site(LITERAL, to(path={"regex": "/b|/admin/[0-9]"})), "admin/*"),
         (site(LITERAL), site(to(path={"regex": "/admin"}) | OFFICE), "admin/*"),
         (only(to(path="/a", listener="office")), only(to(path="/a")), "a"),
+        (
+            site(to(path="/admin/") | OFFICE, responding(path="/admin/*")),
+            site(responding(path="/admin/*")),
+            "%2Fadmin%2F",
+        ),
         (site(**ABUSERS), site(deny=["192.0.2.0/25"]), "*"),
         (only(to(path="/a/*"), responding()), only(to(path=["/a/*", "/b"]), responding()), "b"),
         (

@@ -7,7 +7,6 @@ import pytest
 
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
-from gslb.config.validate.region_notes import region_notes
 from gslb.errors import ConfigError
 from tests.support.config.config_files import EAST, FILES, changed, write
 
@@ -80,14 +79,3 @@ def test_a_region_without_the_requirement_is_an_error(tmp_path):
     errors = check(tmp_path, [STRICT, PLAIN], [PROTECTED]).tolerated
     assert {Path(one.file).name for one in errors} == {"west.yaml"}
     assert all("without the client certificate of /*" in one.message for one in errors)
-
-
-def test_requests_that_fall_through_at_other_listeners_are_noted(tmp_path):
-    def is_noted(*routes):
-        notes = map(str, region_notes(check(tmp_path, [STRICT, PLAIN], routes)))
-        return any("serves all its paths without one" in note for note in notes)
-
-    admin = PROTECTED | {"match": {"listener": "staff", "path": "/admin/*"}}
-    refusal = {"match": {"path": "/admin/*"}, "respond": {"status": 403}}
-    assert is_noted(admin, PUBLIC)
-    assert not is_noted(admin, refusal | {"client_certificate": "optional"}, PUBLIC)

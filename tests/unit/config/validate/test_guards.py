@@ -13,6 +13,7 @@ from tests.support.config.guarded_files import (
     ABUSERS,
     ADMIN,
     API,
+    ASKING,
     BETA,
     CERTIFICATE,
     EVERYBODY,
@@ -410,3 +411,31 @@ def test_a_node_loads_what_an_earlier_version_accepted_and_reports_it(tmp_path, 
 def test_a_node_refuses_another_host_without_any_login(tmp_path):
     with pytest.raises(ConfigError, match="without the login"):
         load_as_node(tmp_path, files(site(GUARDS["password"]), site()))
+
+
+@pytest.mark.parametrize(
+    ("others", "is_error"),
+    [
+        ([to()], True),
+        ([to() | {"client_certificate": "optional"}], True),
+        ([responding(path=ADMIN), to()], False),
+        ([to(path=ADMIN) | OFFICE, to()], False),
+        ([to() | {"may_bypass": ADMIN}], False),
+        ([to("other")], False),
+    ],
+)
+def test_a_certificate_that_only_one_listener_requires(others, is_error):
+    listen = [{"address": "0.0.0.0:8443", "tls": ASKING, "name": "staff"}, "0.0.0.0:80"]
+    guard = to(path=ADMIN, listener="staff") | CERTIFICATE
+    errors = errors_of(files(only(guard, *others), west={"listen": listen}))
+    ways = [one for one in errors if "without the client certificate" in one.message]
+    assert ["403 for /admin and /admin/* at this listener" in one.remedy for one in ways] == [
+        True
+    ] * is_error
+
+
+def test_sites_with_other_clients_share_their_sign_on_service():
+    page = to("sso", path="/oauth2/*") | NO_LOGIN
+    api = only(page, to("other"), **SIGN_ON)
+    assert errors_of(files(site(page, **SIGN_ON, **OFFICE), api)) == []
+    assert errors_of(files(site(page | OFFICE, **SIGN_ON), api))
