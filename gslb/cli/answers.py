@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 from gslb.admin import client
 from gslb.admin.access_file import ACCESS_FILE, AdminUrl
+from gslb.admin.responses import ErrorResponse
 from gslb.balancer.own_address import is_loopback
 from gslb.cli.layout import verbatim
 from gslb.common import json_documents
@@ -24,6 +25,14 @@ EXIT_FAILURE = 1  # a negative result: an alert is firing, no node is running, s
 EXIT_ERROR = 2  # invalid arguments or configuration, or a node refused the request
 
 HEDGE_S = 0.3  # how long to wait for a node before also querying the next one
+
+
+class Ended(GslbError):
+    """Ends a command with an exit code and a summary."""
+
+    def __init__(self, code: int, summary: str) -> None:
+        self.code = code
+        super().__init__(summary)
 
 
 @dataclass(frozen=True, slots=True)
@@ -199,3 +208,14 @@ def formatting() -> Iterator[None]:
         if isinstance(error, OSError) and error.errno != errno.EOVERFLOW:
             raise  # such as a closed pipe
         raise GslbError(f"a value can't be displayed ({error}); --json shows it") from error
+
+
+def problems_of(error: GslbError) -> list[str]:
+    """Return the errors in the configuration that a node's refusal lists, if any."""
+    if not isinstance(error, client.NodeRefused):
+        return []
+    try:
+        response = client.parse(ErrorResponse, error.body, "the node")
+    except client.InvalidResponse:
+        return []  # for example the response of a proxy
+    return [problem.text for problem in response.problems]

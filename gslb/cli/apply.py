@@ -15,7 +15,7 @@ import click
 from gslb.admin import client
 from gslb.admin.access_file import ACCESS_FILE
 from gslb.admin.reload_responses import ReloadPreview, ReloadResult
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Ended, problems_of
 from gslb.cli.cluster import find_access, host_urls, node_urls
 from gslb.cli.node_files import deploy_key_path, files_by_key, files_on_host
 from gslb.cli.older_nodes import postponed_errors, unchecked_findings, upgrade_advice
@@ -28,7 +28,7 @@ from gslb.cli.options import (
 )
 from gslb.cli.preview import Files, Preview, from_node
 from gslb.cli.reload import wait_for_trial
-from gslb.cli.rollout import Ended, RolloutSession, problems_of
+from gslb.cli.rollout import RolloutSession
 from gslb.common.remarks import as_remarks
 from gslb.config.files.bundle import (
     OWN_FILES,

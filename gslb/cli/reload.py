@@ -14,11 +14,10 @@ from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
 from gslb.admin.reload_responses import ReloadResult, RestartAccepted
 from gslb.cli import render
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Ended, Responses, problems_of
 from gslb.cli.cluster import find_access, host_urls
 from gslb.cli.layout import echo
 from gslb.cli.options import accept_findings_option, node_options
-from gslb.cli.rollout import Ended, problems_of
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.config.files.deploy_keys import PUBLIC_FILE, has_public_keys

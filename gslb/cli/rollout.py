@@ -11,8 +11,7 @@ from typing import Any
 
 from gslb.admin import client
 from gslb.admin.access_file import AccessUrl, AdminUrl
-from gslb.admin.responses import ErrorResponse
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Ended, problems_of
 from gslb.cli.layout import echo, verbatim
 from gslb.cli.older_nodes import ListedNode, NodeList, older_versions, upgrade_advice
 from gslb.cli.options import exit_on_signals
@@ -82,14 +81,6 @@ class ApplyResult:
     findings: Sequence[ConfigFinding] = ()
     nodes: Mapping[str, NodeProgress] = field(default_factory=dict)
     seen: dict[str, SeenTraffic] = field(default_factory=dict)
-
-
-class Ended(GslbError):
-    """Ends a command with an exit code and a summary."""
-
-    def __init__(self, code: int, summary: str) -> None:
-        self.code = code
-        super().__init__(summary)
 
 
 class RolloutSession:
@@ -372,14 +363,3 @@ class RolloutSession:
         if line != self._shown.get(node):
             self._shown[node] = line
             self.say(line)
-
-
-def problems_of(error: GslbError) -> list[str]:
-    """Return the errors in the configuration that a node's refusal lists, if any."""
-    if not isinstance(error, client.NodeRefused):
-        return []
-    try:
-        response = client.parse(ErrorResponse, error.body, "the node")
-    except client.InvalidResponse:
-        return []  # for example the response of a proxy
-    return [problem.text for problem in response.problems]
