@@ -199,7 +199,7 @@ def test_an_alias_that_no_service_has_any_more_needs_confirmation(old, new, expe
         before, replace(plan(services=(WWW, "api.example.com")), aliases={new: WWW})
     )
     difference = replace(difference, added={})  # the service api.example.com
-    assert (difference.aliases, tuple(accepted(difference)), bool(difference)) == (
+    assert (difference.aliases, tuple(accepted(difference)), bool(texts(difference))) == (
         expected,
         expected,
         bool(expected),
