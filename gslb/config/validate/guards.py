@@ -26,8 +26,6 @@ from gslb.config.schema.region import RegionFile
 from gslb.config.schema.service_routes import ImplicitRoute
 from gslb.model import Route
 
-# The version that has introduced `may_bypass`, `virtual_hosts` and `guarded_services`.
-REMEDY_VERSION = "0.5.0"
 _LISTED_MAX = 10_000  # ways of each kind in a region, which is far more than a file reports
 
 
@@ -58,7 +56,7 @@ def check_guards(
         if any(map(_was_always_refused, ways)):
             document.add_at(path, message, remedy)
         else:
-            version = REMEDY_VERSION if needs_new_key else ""
+            version = "0.5.0" if needs_new_key else ""
             document.tolerate(path, message, remedy, remedy_version=version)
 
     for region, kinds_by_service in services_at_other_balancers(config, tables).items():
@@ -210,5 +208,5 @@ def _report_other_balancer(document: Document, region: RegionFile, names: Sequen
         ("region",),
         f"the guards of {some_names(names)} don't apply here, because the balancer isn't gslb's",
         f"give that balancer the same guards, and then add `{line}` to this file",
-        remedy_version=REMEDY_VERSION,
+        remedy_version="0.5.0",
     )

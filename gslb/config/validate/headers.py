@@ -13,7 +13,6 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import KeyPath, suggest
 from gslb.config.schema.region import RegionFile
 from gslb.config.schema.routes import RouteHeadersSection, RouteSettings
-from gslb.config.validate.guards import REMEDY_VERSION
 from gslb.http.variables import header_variables
 from gslb.model import HeadEdits
 
@@ -75,7 +74,7 @@ def _check_address_matches(written: RouteList, address_fields: Container[bytes])
                     (*written.path_of(index), "match", "headers", name),
                     f"any client can send {name}, and so choose whether this route matches",
                     "write `client: [NETWORK]` in `match`, which uses the verified address",
-                    remedy_version=REMEDY_VERSION,
+                    remedy_version="0.5.0",
                 )
 
 
@@ -115,7 +114,7 @@ def _report_variable(document: Document, path: KeyPath, kind: str, name: str) ->
         f"{{header:{name}}} is whatever the client sends, because single sign-on doesn't set it",
         f"add {name} to `auth.forward.headers`, or write {{client_header:{name}}} if you mean "
         "the client's value",
-        remedy_version=REMEDY_VERSION,
+        remedy_version="0.5.0",
     )
 
 

@@ -21,7 +21,6 @@ COMMON_MISTAKES = {"UK": "GB", "EL": "GR"}
 
 def check_countries(document: Document, config: Config) -> None:
     """Check the rules of `geo` and `by_location`. restrictions.py checks those of fences."""
-    corrected = {correction.country for correction in config.geo.corrections.values()}
     for name, service in config.services.items():
         path = path_of(document, "services", name)
         rules: dict[KeyPath, Iterable[str]] = {
@@ -32,12 +31,18 @@ def check_countries(document: Document, config: Config) -> None:
         rules[*path, "by_location"] = service.by_location.countries
         for owner, codes in rules.items():
             for code in codes:
-                if centroid(code) is None and code not in corrected:
-                    document.tolerate(
-                        (*owner, "countries", code),
-                        f"no country has the code {code}, so this rule matches no client",
-                        f"write {COMMON_MISTAKES.get(code, 'its ISO 3166-1 code')}, or remove it",
-                    )
+                if error := unknown_country(code, config):
+                    document.tolerate((*owner, "countries", code), *error)
+
+
+def unknown_country(code: str, config: Config) -> tuple[str, str] | None:
+    """Return a message and a remedy if no client can be in this country."""
+    if centroid(code) or any(one.country == code for one in config.geo.corrections.values()):
+        return None
+    return (
+        f"no country has the code {code}, so this rule matches no client",
+        f"write {COMMON_MISTAKES.get(code, 'its ISO 3166-1 code')}, or remove it",
+    )
 
 
 def check_subdivisions(document: Document, config: Config) -> None:

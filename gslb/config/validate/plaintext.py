@@ -23,8 +23,6 @@ from gslb.config.validate.zones import path_of
 from gslb.http.client_address import parse_address
 from gslb.model.regions import is_private
 
-REMEDY_VERSION = "0.5.0"  # of `allow_plaintext`
-
 
 def check_plaintext(main: Document, regions: Sequence[Source[RegionFile]], config: Config) -> None:
     """Report each URL with `http` to which a region or a front door forwards HTTPS requests."""
@@ -36,7 +34,7 @@ def check_plaintext(main: Document, regions: Sequence[Source[RegionFile]], confi
             f"{sender} would forward HTTPS requests to this public URL without encryption",
             f"write a URL with https; or, if the network to {region} is your own, add "
             "`allow_plaintext: true` to that region's file",
-            remedy_version=REMEDY_VERSION,
+            remedy_version="0.5.0",
         )
 
     exposed = {name for name, region in config.regions.items() if _is_exposed(region, region.url)}

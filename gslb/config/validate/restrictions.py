@@ -10,13 +10,13 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import by_family
 from gslb.config.schema.services import ServiceSection
+from gslb.config.validate.locations import unknown_country
 from gslb.config.validate.zones import path_of
 from gslb.edge.dns.answers import resolve
 from gslb.edge.dns.wire import CLASS_IN, A, decode_name
 from gslb.edge.dns.zone_image import ZoneImage
 from gslb.edge.dns.zones import Zones
 from gslb.model import Plan, Service, WhenAllDown
-from gslb.steering.geo.centroids import centroid
 from gslb.steering.policies.fence import Fence
 from gslb.steering.restrictions import fences, follows_leader, is_restricted
 
@@ -89,11 +89,8 @@ def _fence_errors(
             "set a GeoIP database",
         )
     for country in sorted({code[:2] for code in (*fence.countries, *fence.subdivisions)}):
-        if centroid(country) is None:
-            yield (
-                f"no country has the code {country}, so this rule would match no client",
-                "write its ISO 3166-1 code",
-            )
+        if error := unknown_country(country, config):
+            yield error
     for location, regions in rules.items():
         if not regions:
             yield f"the fence for {location} has no region", "name at least one"

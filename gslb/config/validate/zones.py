@@ -332,7 +332,7 @@ class ZoneCheck:
             try:
                 builder.add(parse_record(record, self._origin))
             except RecordConflict as error:
-                # For 0.4.0, a text with spaces differed from the same text in quotes.
+                # Nodes must load a text beside the same text in quotes, which 0.4.0 told apart.
                 if error.note and record.type in TEXT_TYPES:
                     self._document.tolerate(path, str(error), error.remedy)
                 else:

@@ -271,7 +271,6 @@ def test_changes_of_name_servers_and_child_zones(tmp_path, before, after, to_acc
         files = {"gslb.yaml": CLUSTER.replace("services:\n", f"{zones}services:\n")}
         plans.append(compile_plan(loaded(tmp_path, files), generation=1, region=None, geo=None))
     difference = changes(*plans)
-    assert difference
     assert len(texts(difference)) == 1
     assert accepted(difference) == to_accept
 
