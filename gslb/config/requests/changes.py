@@ -293,11 +293,13 @@ class _Region:
 
     def _is_weaker(self, difference: RequestDifference) -> bool:
         """Return whether requests lose a guard. The pages of an outage or a maintenance are special."""
-        _, sample, before, after, _ = difference
+        like, sample, before, after, _ = difference
         # A 5xx page is put up for a while. When it goes, nothing shows which guards it has replaced.
         if after.route is not None and after.route.is_outage and not after.route.conditional:
-            kept = after.demands.within(self._new.access)
-            return bool(before.refused_by or kept.lacks(before.demands))
+            routes = self._new.matching(like, sample.host)
+            behind = next((one for one in routes if not one.is_outage), after.route)
+            kept = Demands.of_policy(behind.access, sample.listener).within(self._new.access)
+            return not behind.refuses_all and bool(before.refused_by or kept.lacks(before.demands))
         # The guard of a route that lets operators past such a page goes with the page.
         others = [route_without_fields(self._old, sample.host, one) for one in before.guards]
         if others and all(one is not None and one.is_outage for one in others):

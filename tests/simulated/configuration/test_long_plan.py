@@ -18,5 +18,5 @@ def test_a_plan_says_how_many_changes_it_leaves_out(new_cluster):
 
     cluster.file("gslb.yaml").update("zones/example.com", records=[])
     output = cluster.output(*apply_command(cluster, "--dry-run", "--accept", "no-answer"))
-    assert output.count("no longer answered") == CHANGES_MAX
-    assert "\n  and 7 more changes\n" in output
+    assert output.count("no longer answered") == 1
+    assert f"host-10.example.com and {CHANGES_MAX + 4} more: no longer answered" in output

@@ -158,6 +158,8 @@ def test_a_change_that_admits_a_refused_client_is_a_finding(old, new, path):
 @pytest.mark.parametrize(
     ("old", "new"),
     [
+        (site(GUARD), site(responding(503, path="/admin/shop/*"), GUARD)),
+        (site(**OFFICE), only(responding(503), **OFFICE)),
         (site(), site(GUARD)),
         (site(GUARD), site(GUARD | {"allow": ["10.1.0.0/16"]})),
         (site(GUARD), site(GUARD | PASSWORD)),
