@@ -172,14 +172,12 @@ class _Region:
             before, after = contrast_demands(Demands(old.access), Demands(new.access))
             finding = _finding(self._name) if is_weaker else ""
             yield RequestChange(hosts=(ANY_HOST,), before=before, after=after, finding=finding)
-        senders = _address_senders(old), _address_senders(new)
-        if not senders[0].includes(senders[1]) and (
-            old.access or any(route.access.networks for route in old.routes)
-        ):
+        goes_by_address = old.access or any(one.access.networks or one.client for one in old.routes)
+        if goes_by_address and (claim := _new_claim(old, new)):
             yield RequestChange(
                 hosts=(ANY_HOST,),
-                before="`allow` and `deny` go by the client's address",
-                after="further proxies may claim any address",
+                before="guards go by the client's address",
+                after=claim,
                 finding=_finding(self._name),
             )
         for name, pool in new.balancer.pools.items():
@@ -352,6 +350,16 @@ class _Region:
 
 def _outline(table: RouteTable, site: Website) -> list[Hashable]:
     return [(match_of(route), effect_of(route)) for route in table.routes_around(site)]
+
+
+def _new_claim(old: RouteTable, new: RouteTable) -> str:
+    """Return who can claim any client address from now on, or ""."""
+    if not _address_senders(old).includes(_address_senders(new)):
+        return "further proxies may claim any address"
+    header = new.balancer.real_ip_header
+    if new.balancer.trusted_proxies and header.lower() != old.balancer.real_ip_header.lower():
+        return f"clients may claim any address, unless the proxies set {header}"
+    return ""
 
 
 def _address_senders(table: RouteTable) -> NetworkSet:

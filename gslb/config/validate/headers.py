@@ -73,7 +73,8 @@ def _check_address_matches(written: RouteList, address_fields: Container[bytes])
                 written.document.tolerate(
                     (*written.path_of(index), "match", "headers", name),
                     f"any client can send {name}, and so choose whether this route matches",
-                    "write `client: [NETWORK]` in `match`, which uses the verified address",
+                    "replace this condition with `client: [NETWORK]`; behind a proxy, also set "
+                    "`trusted_proxies`, and `real_ip_header` to the field that it writes",
                     remedy_version="0.5.0",
                 )
 
@@ -123,21 +124,19 @@ def header_notes(config: Config) -> Iterator[Remark]:
     for name, service in config.services.items():
         if service.http is None or not _sections(service.http):
             continue
-        for number, route in enumerate(service.http.routes_for(name), start=1):
+        for index, route in enumerate(service.http.routes_for(name)):
             merged = {
                 "request_headers": route.request_edits,
                 "response_headers": route.response_edits,
             }
-            if any(
-                section.skip_inherited is None and _has_more(merged[key], section.rule())
-                for key, section in _sections(route).items()
-            ):
-                yield Remark(
-                    f"{name} route {number}",
-                    "since 0.5.0, a route with header rules also gets those of its service. Beside "
-                    "its rules, write `skip_inherited: []` to confirm that, or list there the "
-                    "fields whose rules it doesn't want",
-                )
+            for key, section in _sections(route).items():
+                if section.skip_inherited is None and _has_more(merged[key], section.rule()):
+                    yield Remark(
+                        f"{name} routes[{index}]",
+                        f"a route with `{key}` also gets those of its service, unlike in 0.4.0. "
+                        "Beside its rules, write `skip_inherited: []` to confirm that, or list "
+                        "there the fields whose rules it doesn't want",
+                    )
 
 
 def _has_more(merged: HeadEdits | None, own: HeadEdits) -> bool:

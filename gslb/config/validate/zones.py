@@ -155,7 +155,9 @@ def _encodable_nameservers(zone: ZoneSection, origin: str) -> dict[str, tuple[st
     return {host: glue for host, glue in servers.items() if len(host) <= HOST_NAME_MAX}
 
 
-def _data_remedy(kind: str) -> str:
+def _data_remedy(kind: str, data: str) -> str:
+    if data.lstrip().startswith("("):
+        return "remove the parentheses, and write what they enclose on one line"
     if kind in TEXT_TYPES:
         return TEXT_REMEDY
     return "write it as in a zone file" + (f": {EXAMPLES[kind]}" if kind in EXAMPLES else "")
@@ -338,7 +340,9 @@ class ZoneCheck:
                 else:
                     self._document.add_at(path, str(error), error.remedy)
             except ValueError as error:
-                self._document.add_at((*path, "data"), str(error), _data_remedy(record.type))
+                self._document.add_at(
+                    (*path, "data"), str(error), _data_remedy(record.type, record.data)
+                )
 
     def _open_files(self, name: str) -> ZoneFiles | None:
         """Open the zone's files. If the master file is unreadable, report it and return None."""

@@ -31,6 +31,7 @@ GUARD = to(path="/admin/*") | OFFICE
 LITERAL = to(path="/admin") | OFFICE
 LOGIN = to(path="/admin/*") | PASSWORD
 AT_ADMIN = f"weaker-access/{WWW}/admin/*"
+PROXIED = {"trusted_proxies": ["192.0.2.0/24"]}
 REQUIRING = {"address": "0.0.0.0:443", "tls": TLS | {"client_ca": "ca.pem"}}
 MOVED = {"match": {"path": "/admin/*"}, "redirect": {"to": "https://admin.example.com/"}}
 TCP = {"listen": [*LISTEN, {"address": "0.0.0.0:8000", "tcp": "twin"}]}
@@ -277,7 +278,8 @@ def test_each_line_that_declares_a_way_is_a_finding():
     [
         (OFFICE, {}, "west"),
         (ABUSERS, {}, "west"),
-        (OFFICE, OFFICE | {"trusted_proxies": ["192.0.2.0/24"]}, "west"),
+        (OFFICE, OFFICE | PROXIED, "west"),
+        (OFFICE | PROXIED, OFFICE | PROXIED | {"real_ip_header": "X-Real-IP"}, "west"),
         ({"listen": [REQUIRING]}, {}, f"{WWW}/*"),
         ({"listen": [REQUIRING]}, {"listen": [REQUIRING, "0.0.0.0:80"]}, f"{WWW}/*"),
         (
@@ -294,6 +296,12 @@ def test_each_line_that_declares_a_way_is_a_finding():
 )
 def test_the_guards_of_the_balancer_and_its_listeners(old, new, name):
     assert findings(files(site(), west=old), files(site(), west=new)) == [f"weaker-access/{name}"]
+
+
+def test_further_proxies_may_claim_to_be_in_the_office():
+    routes = site(to(path="/admin/*", client=OFFICE["allow"]), LOGIN)
+    assert findings(files(routes), files(routes, west=PROXIED)) == ["weaker-access/west"]
+    assert findings(files(site(LOGIN)), files(site(LOGIN), west=PROXIED)) == []
 
 
 def test_a_public_listener_that_gets_the_name_of_a_private_one():

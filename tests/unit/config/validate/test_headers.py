@@ -34,7 +34,7 @@ def with_rules(own):
 )
 def test_a_route_that_gains_a_rule_is_noted(own, is_noted):
     found = [one for one in notes(config_of(with_rules(own))) if "skip_inherited" in one]
-    assert [one.partition(":")[0] for one in found] == [f"{WWW} route 1"] * is_noted
+    assert [one.partition(":")[0] for one in found] == [f"{WWW} routes[0]"] * is_noted
 
 
 def test_only_an_inherited_rule_can_be_skipped():

@@ -137,3 +137,8 @@ def test_a_zone_that_another_version_has_cached_is_compiled_again(tmp_path, monk
         old = image()
         assert image() is old
     assert image() is not old
+
+
+def test_the_parentheses_of_a_master_file_are_named(tmp_path):
+    with pytest.raises(ConfigError, match="remove the parentheses"):
+        loaded(tmp_path, with_texts('( "v=DKIM1; " "p=AAAA" )'))
