@@ -2,8 +2,8 @@
 
 A guard protects certain paths of certain servers. There are three ways around it:
 
-- An earlier route takes requests that the guard matches, or another listener doesn't ask for its
-  certificate (`ways_within_hosts`).
+- An earlier route takes requests that the guard matches, or it matches only some listeners or clients
+  (`ways_within_hosts`).
 - Another route or a TCP listener delivers the same paths to the same servers, for another host or by
   a rewrite (servers.py).
 - Another region of the service lacks the guard (`region_ways`).
@@ -70,7 +70,7 @@ class Way(NamedTuple):
         guarded_pools: Those that the guard protects, if the way ends at one of their servers.
     """
 
-    kind: Literal["order", "listener", "host", "rewrite", "tcp", "region"]
+    kind: Literal["order", "listener", "client", "host", "rewrite", "tcp", "region"]
     table: RouteTable
     sample: Sample
     route: Route | None
@@ -190,7 +190,7 @@ def _taken_request(table: RouteTable, site: Website, route: Route, rule: Route) 
 
 def ways_within_hosts(table: RouteTable) -> Iterator[Way]:
     """Find the requests for a guard's own host and path that avoid it, unless that is intended."""
-    return filter(None, map(_unless_intended, chain(_earlier_ways(table), _listener_ways(table))))
+    return filter(None, map(_unless_intended, chain(_earlier_ways(table), _unmatched_ways(table))))
 
 
 def _earlier_ways(table: RouteTable) -> Iterator[Way]:
@@ -207,23 +207,30 @@ def _earlier_ways(table: RouteTable) -> Iterator[Way]:
         yield Way("order", table, sample, route, guard, lifted, route.pools[0])
 
 
-def _listener_ways(table: RouteTable) -> Iterator[Way]:
-    """Find the paths that need a certificate at one listener, and nothing at all at another.
+def _unmatched_ways(table: RouteTable) -> Iterator[Way]:
+    """Find the paths that need a guard at one listener or from some clients, and otherwise nothing.
 
-    Other guards may well be for one listener. But a certificate needs a listener that asks for it, so
-    naming that one doesn't say that the rest is meant to be open.
+    Of the guards for one listener, only a certificate counts. It needs a listener that asks for it,
+    so naming that one doesn't say that the rest is meant to be open.
     """
     for site in table.sites if table.has_guards else ():
-        rules = (one for one in site.routes if one.listener and one.access.requires_certificate)
+        rules = (
+            one
+            for one in site.routes
+            if (one.listener and one.access.requires_certificate) or (one.client and one.is_guard)
+        )
         for rule, listener in product(rules, table.listeners):
+            if rule.listener not in ("", listener.name) and not rule.access.requires_certificate:
+                continue
             sample = find_sample(Sample(site.host, listener), [Paths.of(rule)], [rule])
-            if sample is None or (outcome := table.outcome_of(sample)).route is None:
+            outcome = sample and table.outcome_of(sample := sample._replace(client=""))
+            if not (sample and outcome and outcome.route and outcome.server_path):
                 continue
             pools = [pool for pool in outcome.route.pools if pool in rule.pools]
-            is_open = not outcome.demands.within(table.access).kinds - {"deny"}
-            if pools and outcome.server_path and is_open:
-                guard, lifted = HostGuard.of(table, site, rule), set[Kind](["client_certificate"])
-                yield Way("listener", table, sample, outcome.route, guard, lifted, pools[0])
+            if pools and not outcome.demands.within(table.access).kinds - {"deny"}:
+                guard, lifted = HostGuard.of(table, site, rule), lacking(Route(), rule)
+                kind: Literal["client", "listener"] = "client" if rule.client else "listener"
+                yield Way(kind, table, sample, outcome.route, guard, lifted, pools[0])
 
 
 # Other regions

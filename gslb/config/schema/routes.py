@@ -530,6 +530,16 @@ class RouteSection(RouteSettings, _RouteTarget):
     def matches_any_host(self) -> bool:
         return not self.match.hosts
 
+    @property
+    def refuses_all(self) -> bool:
+        """Whether it responds with a client error."""
+        return self.respond is not None and 400 <= self.respond.status < 500
+
+    @property
+    def is_restricted(self) -> bool:
+        """Whether it refuses some clients, or all."""
+        return self.refuses_all or not self.access.is_open
+
     def destination_pools(self) -> Iterator[tuple[KeyPath, str]]:
         if self.pool is not None:
             yield ("pool",), self.pool

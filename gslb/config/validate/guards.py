@@ -5,6 +5,7 @@ config/requests/ finds the ways. One that avoids only a `deny` list is a note: s
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from itertools import chain, islice
 from pathlib import PurePath
 from typing import NamedTuple
@@ -17,7 +18,7 @@ from gslb.config.requests.outcome import Demands, Kind
 from gslb.config.requests.path_index import TOO_MANY_PATTERNS, TooManyPatterns
 from gslb.config.requests.servers import ways_in_regions
 from gslb.config.requests.table import RouteTable, route_tables
-from gslb.config.requests.ways_around import Way, guard_kinds, region_ways
+from gslb.config.requests.ways_around import Way, guard_kinds, lacking, region_ways
 from gslb.config.requests.wording import describe_kinds
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
@@ -26,6 +27,7 @@ from gslb.config.schema.region import RegionFile
 from gslb.config.schema.service_routes import ImplicitRoute
 from gslb.model import Route
 
+_MATCH = "hosts", "path", "pattern", "methods", "conditions"  # the fields of a Route
 _LISTED_MAX = 10_000  # ways of each kind in a region, which is far more than a file reports
 
 
@@ -59,6 +61,7 @@ def check_guards(
             version = "0.5.0" if needs_new_key else ""
             document.tolerate(path, message, remedy, remedy_version=version)
 
+    _check_client_routes(tables, places)
     for region, kinds_by_service in services_at_other_balancers(config, tables).items():
         if names := [name for name, kinds in kinds_by_service.items() if kinds != {"deny"}]:
             _report_other_balancer(places.documents[region], config.regions[region], names)
@@ -141,6 +144,7 @@ def _remedy(ways: Sequence[Way]) -> tuple[str, bool]:
     closing = {
         "order": f"put the guard of {paths} before this route, or give this one the same guard",
         "listener": f"let an earlier route respond with 403 for {paths} at this listener",
+        "client": f"remove `client` from the guard of {paths}, and list its networks in `allow`",
         "host": f"give {paths} the same guard for this host, or respond with 403 there",
         "rewrite": f"let an earlier route respond with 403 for paths like {way.sample.path}",
         "tcp": "remove this listener, or let it forward to another port of the servers",
@@ -176,6 +180,29 @@ def _was_always_refused(way: Way) -> bool:
     return way.table.section(way.route).auth is None and not any(one.access.auth for one in routes)
 
 
+def _check_client_routes(tables: Mapping[str, RouteTable], places: _Places) -> None:
+    """Report each `match.client` that is written in the place of `allow`, and so is no guard."""
+    reported = set()
+    for table in tables.values():
+        for site in table.sites:
+            for route in (one for one in site.routes if one.client and one.pools):
+                if lacking(Route(), route) - {"deny"} or id(table.section(route)) in reported:
+                    continue
+                conditions = tuple(one for one in route.conditions if one is not route.client)
+                other = table.route_for(replace(route, conditions=conditions), site.host)
+                if other is None or other.refuses_all:
+                    message = "only these clients get the pool, but gslb can't guard it as such"
+                    remedy = "add `allow` with the same networks to this route"
+                elif other == replace(route, **{key: getattr(other, key) for key in _MATCH}):
+                    message = "this refuses nobody: other clients get the same from a later route"
+                    remedy = "list the networks in the route's `allow` instead, or remove the route"
+                else:
+                    continue
+                reported.add(id(table.section(route)))
+                document, path = places.of_route(table, route)
+                document.tolerate((*path, "match", "client"), message, remedy)
+
+
 # Other balancers
 
 
@@ -195,7 +222,7 @@ def services_at_other_balancers(
         # These apply nowhere if no region has a balancer of gslb.
         for route in service.http.routes_for(name) if service.http else ():
             kinds |= Demands.of_policy(route.access).kinds
-            if route.respond and 400 <= route.respond.status < 500 and not route.match.takes_all:
+            if route.refuses_all and not route.match.takes_all:
                 kinds.add("respond")
         for region in others if kinds else ():
             found.setdefault(region, {})[name] = kinds

@@ -40,6 +40,7 @@ def check_service_routes(main: Source[ClusterFile], regions: Sequence[Source[Reg
     for source in regions:
         if len(source.route_lists) > 1:
             _check_hosts(main.document, cluster, source, redirecting - {source.region})
+            _check_unreached_guards(cluster, source)
     _check_unused_regions(cluster, main.route_lists, regions)
 
 
@@ -95,6 +96,24 @@ def _check_against_service(written: RouteList, service: ServiceSection) -> None:
             message = "the service requires a client certificate, and no route can lift that"
             remedy = "move `client_certificate: required` to the routes that need it"
             document.add_at((*path, "client_certificate"), message, remedy)
+
+
+def _check_unreached_guards(cluster: ClusterFile, source: Source[RegionFile]) -> None:
+    """Report the guards in a region's file that are for any host, but protect none of its services."""
+    services = (one for one in cluster.services.values() if source.region in one.regions)
+    if any(one.uses_http and not one.http for one in services):
+        return
+    *of_services, own = source.route_lists
+    guards = (route for written in of_services for route in written.routes if route.is_restricted)
+    guarded = {path for route in guards for path in route.match.path_patterns}
+    for index, route in enumerate(own.routes):
+        is_general = route.matches_any_host and not route.match.takes_all
+        if route.is_restricted and is_general and guarded.isdisjoint(route.match.path_patterns):
+            own.document.tolerate(
+                own.path_of(index),
+                "this guard gets no requests of the region's services, which all have `http`",
+                "move it to their `http.routes` in gslb.yaml, or give it a `host`",
+            )
 
 
 # Hosts

@@ -7,14 +7,13 @@ from dataclasses import dataclass, field, replace
 
 from gslb.common.text import one_line
 from gslb.config.files.texts import MAIN_FILE
-from gslb.config.validate.plaintext import may_be_public
 from gslb.errors import GslbError
 from gslb.model import Location, Record
 from gslb.model.units import format_duration
 from gslb.tools.init.yaml_edit import YamlText
 from gslb.tools.migration.configured_zone import ConfiguredZone
 from gslb.tools.migration.conversion import ImportedZone
-from gslb.tools.migration.health_checks import PORTS, url_of
+from gslb.tools.migration.health_checks import url_of
 from gslb.tools.migration.notes import ImportNotes
 from gslb.tools.migration.regions import ImportedRegion
 from gslb.tools.migration.services import Chain, ImportedService
@@ -22,6 +21,7 @@ from gslb.tools.yaml_values import flow
 
 CLUSTER_MAX = 63  # characters of a cluster's name
 TTL_MIN_S = 5
+HTTP_PORT = 80
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,6 @@ class ExistingFolder:
         urls: The URLs of the regions.
         services: The names of the services.
         open_pools: See `regions_without_routes`.
-        https_regions: The regions that forward HTTPS requests to the others of a service.
     """
 
     main: str = ""
@@ -49,8 +48,6 @@ class ExistingFolder:
     has_secondaries: bool = False  # whether the first zone has any
     services: frozenset[str] = frozenset()
     open_pools: Mapping[str, str | None] = field(default_factory=dict)
-    https_regions: frozenset[str] = frozenset()
-    has_https_front_door: bool = False
 
 
 def config_files(
@@ -80,17 +77,8 @@ def config_files(
     locations = _locations(zone.regions, locate)
     files = {}
     urls = set(folder.urls)
-    gets_https = {
-        name
-        for service in zone.services.values()
-        if folder.has_https_front_door or not folder.https_regions.isdisjoint(service.regions)
-        for name in service.regions
-    }
     for name, region in zone.regions.items():
-        scheme = "https" if name in gets_https and may_be_public(region.targets[0]) else "http"
-        if scheme == "https":
-            notes.add("HTTPS requests are forwarded to its `url`, which needs a certificate", name)
-        url = _unused_url(scheme, region.targets[0], urls)
+        url = _unused_url(region.targets[0], urls)
         urls.add(url)
         files[f"{name}.yaml"] = _region_file(name, region, url, _location_keys(locations[name]))
     zone_file = f"{zone.name.replace('/', '-')}.zone"
@@ -274,9 +262,9 @@ def _region_file(
     return "".join(f"{key}: {flow(value)}\n" for key, value in keys.items())
 
 
-def _unused_url(scheme: str, host: str, used: set[str]) -> str:
+def _unused_url(host: str, used: set[str]) -> str:
     """Return a unique URL for a region. Regions with the same host get different ports."""
-    urls = (url_of(scheme, host, port) for port in itertools.count(PORTS[scheme]))
+    urls = (url_of("http", host, port) for port in itertools.count(HTTP_PORT))
     return next(url for url in urls if url not in used)
 
 

@@ -10,7 +10,6 @@ from gslb.config.files.texts import MAIN_FILE, ConfigTexts
 from gslb.config.files.zone_names import nameservers
 from gslb.config.load import load
 from gslb.config.schema.config import Config
-from gslb.config.validate.plaintext import https_front_doors, https_regions
 from gslb.errors import ConfigError, ConfigProblem, GslbError
 from gslb.tools.init.host_folders import load_without_secrets
 from gslb.tools.migration.configured_zone import ConfiguredZone
@@ -81,8 +80,6 @@ def read_folder(directory: Path) -> ExistingFolder:
         has_secondaries=bool(first_zone and config.zones[first_zone].secondaries),
         services=frozenset(config.services),
         open_pools=regions_without_routes(config),
-        https_regions=https_regions(config),
-        has_https_front_door=bool(https_front_doors(config)),
     )
 
 

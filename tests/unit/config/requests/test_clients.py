@@ -37,18 +37,19 @@ def test_a_route_with_the_guards_paths_and_a_client_is_an_exception():
 
 
 def test_a_wider_route_for_some_clients_is_a_way_around():
-    [error] = errors_of(files(site(to(client=OFFICE), GUARD)))
+    [error] = errors_of(files(site(to(client=OFFICE) | {"host": "office"}, GUARD)))
     assert "from 10.0.0.0" in error.message
 
 
 def test_a_guard_for_some_clients_is_not_optional():
-    [error] = errors_of(files(site(to(path="/**.php"), to(path="/a/*", client=OFFICE) | PASSWORD)))
+    guard = to("other", path="/a/*", client=OFFICE) | PASSWORD
+    [error] = errors_of(files(site(to(path="/**.php"), guard)))
     assert "from 10.0.0.0" in error.message
 
 
 def test_another_host_may_serve_only_the_clients_that_the_guard_exempts():
-    assert errors_of(files(exempting(OFFICE), only(to(client=DESK)))) == []
-    [error] = errors_of(files(exempting(OFFICE), only(to(client=CAMPUS))))
+    assert errors_of(files(exempting(OFFICE), only(to(client=DESK), to("other")))) == []
+    [error] = errors_of(files(exempting(OFFICE), only(to(client=CAMPUS), to("other"))))
     assert "from 10.1.0.0" in error.message
 
 
@@ -89,9 +90,9 @@ def test_a_client_in_the_place_of_allow_admits_nobody_new():
 
 
 def test_a_wider_client_makes_a_later_route_unreachable():
-    [error] = errors_of(files(site(to(client=CAMPUS), to("other", client=OFFICE))))
+    [error] = errors_of(files(site(to("twin", client=CAMPUS), to("other", client=OFFICE))))
     assert "unreachable" in error.message
-    assert errors_of(files(site(to(client=OFFICE), to("other", client=CAMPUS)))) == []
+    assert errors_of(files(site(to("twin", client=OFFICE), to("other", client=CAMPUS)))) == []
 
 
 def test_several_nodes_need_a_secret_to_know_the_client():
@@ -100,3 +101,29 @@ def test_several_nodes_need_a_secret_to_know_the_client():
     del cluster["secrets"]
     [error] = errors_of(texts | {"gslb.yaml": json.dumps(cluster).encode()})
     assert "would match no request that an edge or another region forwards" in error.message
+
+
+OF_OFFICE = to(path="/admin/*", client=OFFICE)
+ALLOWING = {"allow": OFFICE}
+
+
+@pytest.mark.parametrize(
+    ("routes", "expected"),
+    [
+        (site(OF_OFFICE | PASSWORD), "list its networks in `allow`"),
+        (site(OF_OFFICE | ALLOWING), "list its networks in `allow`"),
+        (site(OF_OFFICE), "this refuses nobody"),
+        (only(OF_OFFICE), "add `allow` with the same networks"),
+        (only(OF_OFFICE, responding()), "add `allow` with the same networks"),
+    ],
+)
+def test_client_in_the_place_of_allow_is_an_error(routes, expected):
+    [error] = errors_of(files(routes))
+    assert expected in str(error)
+
+
+def test_a_route_for_some_clients_is_a_guard_with_allow():
+    assert errors_of(files(only(OF_OFFICE | ALLOWING))) == []
+    assert errors_of(files(site(OF_OFFICE | {"pool": "other"}))) == []
+    [error] = errors_of(files(only(OF_OFFICE | ALLOWING), site()))
+    assert "api.example.com/admin/x" in error.message

@@ -439,3 +439,11 @@ def test_sites_with_other_clients_share_their_sign_on_service():
     api = only(page, to("other"), **SIGN_ON)
     assert errors_of(files(site(page, **SIGN_ON, **OFFICE), api)) == []
     assert errors_of(files(site(page | OFFICE, **SIGN_ON), api))
+
+
+def test_a_guard_in_a_region_s_file_that_protects_no_service():
+    hidden = responding(path="/.git/*")
+    [error] = errors_of(files(site(), west={"routes": [hidden]}))
+    assert (error.path, error.remedy_version) == ("balancer.routes[0]", "")
+    assert errors_of(files(site(hidden), only(to("other")), west={"routes": [hidden]})) == []
+    assert errors_of(files(site(), west={"routes": [responding(host="a.test", path="/a")]})) == []
