@@ -13,7 +13,6 @@ from gslb.config.compile.forwarding import frontdoor_modes
 from gslb.config.compile.plan import all_edges
 from gslb.config.files.source import Source
 from gslb.config.files.yaml_reader import Document
-from gslb.config.schema.cluster import FrontDoorSection
 from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import RegionFile
@@ -32,8 +31,9 @@ def check_plaintext(main: Document, regions: Sequence[Source[RegionFile]], confi
         document.tolerate(
             path,
             f"{sender} would forward HTTPS requests to this public URL without encryption",
-            f"write a URL with https; or, if the network to {region} is your own, add "
-            "`allow_plaintext: true` to that region's file",
+            f"give {region} a listener with `tls`, and write a URL with https and a name in its "
+            "certificate; or, if the network to it is your own, add `allow_plaintext: true` to "
+            "that region's file",
             remedy_version="0.5.0",
         )
 
@@ -61,15 +61,15 @@ def _is_exposed(region: RegionFile, url: str) -> bool:
         return False
     host = urlsplit(url).hostname or ""
     is_literal = parse_address(host) is not None or is_loopback(host)
-    return any(map(may_be_public, (host,) if is_literal else region.addresses or region.targets))
+    return any(map(_may_be_public, (host,) if is_literal else region.addresses or region.targets))
 
 
-def may_be_public(host: str) -> bool:
+def _may_be_public(host: str) -> bool:
     """Return whether an address or a name may be on the Internet."""
     return not (is_loopback(host) or (parse_address(host) is not None and is_private(host)))
 
 
-def https_regions(config: Config) -> frozenset[str]:
+def _https_regions(config: Config) -> frozenset[str]:
     """Return the regions that forward HTTPS requests. A proxy in front of one may end the TLS."""
     return frozenset(
         name
@@ -80,17 +80,11 @@ def https_regions(config: Config) -> frozenset[str]:
     )
 
 
-def https_front_doors(config: Config) -> list[FrontDoorSection]:
-    """Return the front doors that have TLS."""
-    doors = (edge.frontdoor for edge in all_edges(config))
-    return [door for door in doors if any(listener.is_https for listener in door.listen)]
-
-
 def _senders_between_regions(config: Config, receivers: set[str]) -> dict[str, str]:
     """Return, for each of these regions, one other that may forward HTTPS requests to it."""
     if not receivers:
         return {}
-    indexes = {name: RouteIndex(config.balancers[name].routes) for name in https_regions(config)}
+    indexes = {name: RouteIndex(config.balancers[name].routes) for name in _https_regions(config)}
     found: dict[str, str] = {}
     for name, service in config.services.items():
         wanted = receivers.intersection(service.regions).difference(found)
@@ -116,5 +110,7 @@ def _may_move(routes: Sequence[RouteSection]) -> bool:
 
 def _forwarded_by_front_doors(config: Config) -> Iterator[str]:
     """Yield, once each, the services whose HTTPS requests a front door may forward."""
-    names = {name for door in https_front_doors(config) for name in frontdoor_modes(config, door)}
+    doors = (edge.frontdoor for edge in all_edges(config))
+    secure = (door for door in doors if any(listener.is_https for listener in door.listen))
+    names = {name for door in secure for name in frontdoor_modes(config, door)}
     yield from (name for name, one in config.services.items() if name in names and one.uses_http)

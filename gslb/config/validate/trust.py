@@ -74,6 +74,7 @@ def _check_tls_proxy(document: Document, url: str, balancer: BalancerSection) ->
             ("url",),
             "no listener has TLS, so a proxy must end it, and `allow`, limits and servers would "
             "take that proxy for the client",
-            "list its addresses in `balancer.trusted_proxies`; or write `trusted_proxies: []` if "
-            "its connections come from the clients' own addresses",
+            "if there is no such proxy, add a listener with `tls`; otherwise list its addresses in "
+            "`balancer.trusted_proxies`, or write `trusted_proxies: []` if its connections come "
+            "from the clients' own addresses",
         )

@@ -87,7 +87,8 @@ def add_to_folder(directory: Path, files: Mapping[str, str]) -> Config:
     """Add files to a configuration that may be in use, and return the new configuration.
 
     Raises:
-        GslbError: If a file already exists or the result would be invalid. Nothing is written.
+        GslbError: If a file already exists or the result would be invalid. Nothing is written,
+            unless only keys are missing that the operator has to add, such as `allow_plaintext`.
     """
     for name in files.keys() - {MAIN_FILE}:
         if (directory / name).exists():
@@ -96,13 +97,11 @@ def add_to_folder(directory: Path, files: Mapping[str, str]) -> Config:
     try:
         config = load_without_secrets(_WithNewFiles(directory, files), strict=True)
     except ConfigError as error:
-        summary = ConfigProblem(
-            str(directory),
-            0,
-            "",
-            "nothing was written",
-            "import into a new directory to see these files",
-        )
+        texts = "nothing was written", "import into a new directory to see these files"
+        if all(one.remedy_version for one in error.problems):
+            write_files(directory, files)
+            texts = "the files were written, but have errors", "fix them, and run gslb check"
+        summary = ConfigProblem(str(directory), 0, "", *texts)
         raise ConfigError([*error.problems, summary]) from None
     write_files(directory, files)
     return config

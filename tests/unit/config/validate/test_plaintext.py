@@ -36,7 +36,7 @@ def test_a_public_url_with_http_is_an_error_until_it_is_allowed(errors, east):
     assert (Path(error.file).name, error.path) == ("east.yaml", "url")
     assert error.message.startswith("west would forward HTTPS requests")
     assert error.remedy_version == "0.5.0"
-    line = error.remedy.split("`")[1]
+    line = error.remedy.split("`")[-2]
     assert errors(f"{east}{line}\n") == []
 
 

@@ -124,15 +124,11 @@ def test_a_mirror_is_not_reused(folder, keys):
 
 
 @pytest.mark.parametrize(
-    ("primary", "secondary", "url"),
-    [
-        ("192.0.2.10", TWO, f"https://{TWO}"),
-        ("192.0.2.10", "10.0.0.2", "http://10.0.0.2"),
-        (ONE, TWO, f"http://{TWO}"),
-    ],
+    ("primary", "secondary", "is_exposed"),
+    [("192.0.2.10", TWO, True), ("192.0.2.10", "10.0.0.2", False), (ONE, TWO, False)],
 )
-def test_a_new_region_gets_https_if_another_forwards_https_requests_to_it(
-    tmp_path, folder, primary, secondary, url
+def test_a_new_region_that_would_get_https_requests_in_plain_text_is_left_to_fix(
+    tmp_path, folder, primary, secondary, is_exposed
 ):
     tls = '{address: "0.0.0.0:443", tls: {certificates: [{certificate: a.pem, key: a.key}]}}'
     west = FILES["west.yaml"].replace('["127.0.0.1:8101"]', f'["127.0.0.1:8101", {tls}]')
@@ -142,6 +138,5 @@ def test_a_new_region_gets_https_if_another_forwards_https_requests_to_it(
         for name, address in (("one", primary), ("two", secondary))
     ]
     result = run_import(tmp_path, records, zone=SECOND)
-    assert result.exit_code == 0, result.output
-    assert load(folder, environment=None, strict=True).regions["two"].url == url
-    assert ("needs a certificate" in result.output) == url.startswith("https")
+    assert (result.exit_code, "allow_plaintext" in result.output) == (2 * is_exposed, is_exposed)
+    assert load(folder, environment=None).regions["two"].url == f"http://{secondary}"
