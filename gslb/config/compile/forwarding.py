@@ -10,6 +10,7 @@ from gslb.config.compile.balancer import compile_routes
 from gslb.config.compile.identity_fields import identity_fields
 from gslb.config.compile.region_failover import region_pool, region_server
 from gslb.config.compile.region_names import authorities, direct_addresses
+from gslb.config.files.zone_names import hosts_matching
 from gslb.config.schema.cluster import FrontDoorSection
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection
@@ -25,6 +26,7 @@ from gslb.model import (
     Service,
     ServiceNames,
     Timeouts,
+    closest,
     host_of,
 )
 
@@ -64,7 +66,7 @@ def compile_forwarding(
         )
         retries = replace(pool.retries, attempts=1)  # steering picks the next region, not the pool
         pools.append(replace(pool, retries=retries))
-    identity = _identity_by_service(config, regions, services) if modes else {}
+    identity = _identity_by_host(config, regions, services) if modes else {}
     upgrades = (protocol for section in config.balancers.values() for protocol in section.upgrades)
     balancer = Balancer(
         region="",
@@ -104,24 +106,29 @@ def compile_forwarding(
     )
 
 
-def _identity_by_service(
+def _identity_by_host(
     config: Config, regions: Mapping[str, Region], services: Mapping[str, Service]
 ) -> dict[str, set[str]]:
-    """Return the identity fields of all routes that a service has in any region."""
+    """Return the identity fields of all routes that a host or a wildcard has in any region."""
     fields = defaultdict[str, set[str]](set)
     for name, section in config.services.items():
         # These count even if no region has a balancer of gslb.
         if section.http is not None and section.http.has_sign_on:
             own = section.http.routes_for(name)
-            fields[name].update(*identity_fields(own, [one.match.hosts for one in own]))
+            hosts = [one.match.hosts for one in own]
+            for named, names in zip(hosts, identity_fields(own, hosts), strict=True):
+                for host in (*named, *(section.aliases if name in named else ())):
+                    fields[host].update(names)
     for region, balancer in config.balancers.items():
         if not any(one.sign_on for one in balancer.routes):
             continue
         routes = compile_routes(balancer.routes, regions[region], services)
         by_host = RoutesByHost(routes)
+        served = {host for route in routes if route.identity_fields for host in route.hosts}
         for name, section in config.services.items():
-            for host in (name, *section.aliases) if region in section.regions else ():
-                fields[name].update(*(routes[i].identity_fields for i in by_host.reachable(host)))
+            served.update((name, *section.aliases) if region in section.regions else ())
+        for host in served:
+            fields[host].update(*(routes[i].identity_fields for i in by_host.reachable(host)))
     return fields
 
 
@@ -216,13 +223,18 @@ def all_timeouts(balancer: BalancerSection) -> list[Timeouts]:
 
 def _routes(services: Iterable[Service], identity: Mapping[str, set[str]]) -> tuple[Route, ...]:
     """Return routes that match like `Plan.service_of`: exact hosts, then the longest wildcard."""
-    exact = []
+    owners = {host: one.name for one in services for host in (one.name, *one.aliases)}
+    exact = defaultdict[Route, list[str]](list)
     wildcards = []
-    for service in services:
-        fields = tuple(sorted(identity.get(service.name, ())))
-        route = Route(Forwarding.pool_of(service.name), identity_fields=fields)
-        names = (service.name, *service.aliases)
-        if hosts := tuple(name for name in names if name[0] != "*"):
-            exact.append(replace(route, hosts=hosts))
-        wildcards += [replace(route, hosts=(name,)) for name in names if name[0] == "*"]
-    return *exact, *sorted(wildcards, key=lambda route: -len(route.hosts[0]))
+    for host in dict.fromkeys((*owners, *sorted(identity))):
+        if owner := closest(host, owners):
+            # A host below a wildcard may get the wildcard's routes, too.
+            patterns = hosts_matching(host) if host not in owners else (host,)
+            fields = {name for one in patterns for name in identity.get(one, ())}
+            route = Route(Forwarding.pool_of(owners[owner]), identity_fields=tuple(sorted(fields)))
+            if host[0] == "*":
+                wildcards.append(replace(route, hosts=(host,)))
+            else:
+                exact[route].append(host)
+    wildcards.sort(key=lambda route: -len(route.hosts[0]))
+    return *(replace(route, hosts=tuple(hosts)) for route, hosts in exact.items()), *wildcards

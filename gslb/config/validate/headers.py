@@ -68,8 +68,12 @@ def _check_skipped(written: RouteList) -> None:
 def _check_address_matches(written: RouteList, address_fields: Container[bytes]) -> None:
     """Report the routes that take a header for the client's address."""
     for index, route in enumerate(written.routes):
-        for name in route.match.headers or ():
-            if canonical(name.encode()) in address_fields:
+        for name, (kind, _) in (route.match.headers or {}).items():
+            # A client that sends the field gains nothing if that gets it a response or avoids a redirect.
+            is_harmless = (kind == "present" and not route.pool_names) or (
+                kind == "absent" and route.redirect is not None
+            )
+            if canonical(name.encode()) in address_fields and not is_harmless:
                 written.document.tolerate(
                     (*written.path_of(index), "match", "headers", name),
                     f"any client can send {name}, and so choose whether this route matches",

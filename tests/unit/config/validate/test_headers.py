@@ -2,6 +2,8 @@
 
 import pytest
 
+from gslb.config.compile.forwarding import compile_forwarding
+from gslb.config.compile.plan import compile_plan
 from gslb.config.validate.notes import notes
 from tests.support.config.guarded_files import (
     NO_LOGIN,
@@ -98,3 +100,34 @@ def test_a_match_on_a_field_with_the_clients_address_is_an_error_that_nodes_tole
     assert f"any client can send {name}" in error.message
     assert "client: [NETWORK]" in error.remedy
     assert config_of(texts)
+
+
+@pytest.mark.parametrize(
+    ("is_present", "action", "count"),
+    [
+        (True, {"respond": {"status": 404}}, 0),
+        (False, {"redirect": {"to": "https://cdn.example.net/"}}, 0),
+        (False, {"respond": {"status": 403}}, 1),
+        (True, {"pool": "other"}, 1),
+    ],
+)
+def test_a_route_may_ask_whether_a_request_came_through_a_proxy(is_present, action, count):
+    route = {"match": {"headers": {"X-Forwarded-For": {"present": is_present}}}} | action
+    assert len(errors_of(files(site(route)))) == count
+
+
+@pytest.mark.parametrize("is_in_service", [True, False])
+def test_a_front_door_removes_identity_fields_only_for_the_hosts_with_sign_on(is_in_service):
+    routes = {"routes": [to(host="a.app.example.com") | LISTED, to("other")]}
+    services = {
+        WWW: None,
+        "*.app.example.com": {"http": routes} if is_in_service else {"ttl": "9s"},
+    }
+    config = config_of(files(west={"routes": []} if is_in_service else routes, services=services))
+    door = config.edge.frontdoor.model_copy(
+        update={"mode": "proxy", "listen": config.balancers["west"].listen}
+    )
+    plan = compile_plan(config)
+    forwarding = compile_forwarding(config, door, plan.regions, plan.services, ())
+    found = [(one.hosts, bool(one.identity_fields)) for one in forwarding.balancer.routes]
+    assert found == [(("a.app.example.com",), True), (("*.app.example.com",), False)]
