@@ -150,7 +150,7 @@ def test_a_login_that_is_added_by_mistake_is_undone(new_cluster):
     visit(cluster, Crowd("dublin", 4, from_s=0, networks=2, accept="text/html"))
     protect(cluster, "/")
     detail = apply(cluster, exit_code=1)["nodes"]["dublin/a"]["detail"]
-    assert "to 2 of 2 client networks served before" in detail
+    assert "refuse 2 of 2 client networks served before" in detail
     assert cluster.get("dublin").status == 200
 
 

@@ -29,14 +29,15 @@ def test_a_revision_adds_a_user_only_if_the_operator_names_it(new_cluster):
     assert "{SHA}" not in output
     apply(cluster, "--accept", "trust/user/ada,trust/user/eve")
 
-    # An edit on the host needs no confirmation, and neither do the users that two files share.
+    # Nobody has to name a user who was added on the host, or those that two files share.
     (host / "old").write_bytes(ADA + BOB + EVE)
     (host / "new").write_bytes(ADA + BOB)
     ask_for_passwords(cluster, "new")
-    apply(cluster)
+    apply(cluster, "--accept", "weaker-access")
 
-    assert "--accept trust/user/eve\n" in cluster.output(*rollback_command(cluster), exit_code=1)
-    cluster.output(*rollback_command(cluster, "--accept", "trust/user/eve"))
+    rollback = rollback_command(cluster, "--accept", "weaker-access")
+    assert "trust/user/eve\n" in cluster.output(*rollback, exit_code=1)
+    cluster.output(*rollback, "--accept", "trust/user/eve")
 
 
 def test_a_host_that_keeps_an_old_file_is_reported(new_cluster, monkeypatch):

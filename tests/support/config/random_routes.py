@@ -108,7 +108,14 @@ def mutated(generator, sites):
 def files_of(sites, pools):
     www, api, rest = sites
     return files(
-        www, api, west={"listen": ["127.0.0.1:80"], "pools": pools, "routes": rest["routes"]}
+        www,
+        api,
+        west={
+            "listen": ["127.0.0.1:80"],
+            "trusted_proxies": [],
+            "pools": pools,
+            "routes": rest["routes"],
+        },
     )
 
 

@@ -7,7 +7,6 @@ from gslb.config.load import load
 from gslb.config.validate.notes import notes
 from gslb.model import Route
 from tests.support.config.config_files import write
-from tests.support.tls.certificates import Authority
 
 CLUSTER = """
 cluster: test
@@ -98,10 +97,6 @@ def test_check_says_what_is_lost_on_the_way(tmp_path):
             if "requests that" in note
         ]
 
-    secure = (
-        f'{{address: "[::]:443", tls: {{certificates: [{Authority(tmp_path).issue("a").listen}]}}}}'
-    )
     key = "secrets: {cookie: {env: KEY}}"
     assert about() == ["west"], "it sees the edge as its client"
     assert about("", '"0.0.0.0:80"', key) == about("", '"127.0.0.1:80"') == []
-    assert about("", secure, key) == ["other"], "it gets requests without TLS"

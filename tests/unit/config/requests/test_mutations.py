@@ -80,7 +80,7 @@ def is_noticed(leak, old, new, sites):
 @pytest.mark.parametrize("seed", range(4))
 def test_a_mutation_that_lets_a_refused_request_through_is_an_error_or_a_finding(seed):
     generator = random.Random(seed)
-    candidates = (random_sites(generator) for _ in itertools.count())
+    candidates = (random_sites(generator) for _ in range(2000))
     valid = ((one, old) for one in candidates if (old := loaded_sites(one, POOLS, strict=True)))
     leaking = 0
     for sites, old in itertools.islice(valid, 12):
