@@ -12,16 +12,32 @@ import contextlib
 import random
 import re
 import secrets
+import string
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import replace
+from functools import cache
 from typing import NamedTuple
+from urllib.parse import quote
 
+from gslb.balancer.routing.router import Router
+from gslb.config.requests.paths import Paths
+from gslb.config.requests.samples import Sample, find_sample
 from gslb.control.health.servers.targets import server_targets
 from gslb.health.anonymous_request import ADMITTED, AnonymousRequest, anonymous_fields
 from gslb.health.check import ProbeResult
 from gslb.health.probing.probes import ProbeTarget
-from gslb.model import ForwardAuth, HealthCheck, Plan, Pool, Route, ServerKey, State, Status
+from gslb.model import (
+    ForwardAuth,
+    HealthCheck,
+    Listener,
+    Plan,
+    Pool,
+    Route,
+    ServerKey,
+    State,
+    Status,
+)
 from gslb.model.findings import LISTED_MAX, ConfigFinding
 from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
@@ -45,8 +61,16 @@ class Guard(NamedTuple):
     host: str
 
 
-def guards_of(plan: Plan) -> dict[Guard, Route]:
-    """Return the guards to check, each with its widest route.
+class Question(NamedTuple):
+    """A request that gets a guarded route. `shown` is its path with `*` for the random part."""
+
+    route: Route
+    sample: Sample
+    shown: str
+
+
+def guards_of(plan: Plan) -> dict[Guard, Question]:
+    """Return the guards to check, each with a request for its widest route that has one.
 
     A narrower one, such as /public/*, may well be one that the sign-on service leaves open.
     """
@@ -62,12 +86,34 @@ def guards_of(plan: Plan) -> dict[Guard, Route]:
     )
     any_host = min(set(names) - with_routes, default=plan.regions[region].authority)
 
-    guards: dict[Guard, Route] = {}
+    router = cache(lambda: Router(routes, routes))
+    word = secrets.token_hex(8)
+    guards: dict[Guard, Question] = {}
     for route in sorted(routes, key=_narrowness):
         auth = route.access.auth
         if isinstance(auth, ForwardAuth) and not auth.allow_anonymous:
-            guards.setdefault(Guard(auth, next(iter(route.hosts), any_host)), route)
+            guard = Guard(auth, next(iter(route.hosts), any_host))
+            if guard not in guards and (sample := _sample(router(), route, guard.host, word)):
+                guards[guard] = Question(route, sample, sample.path.replace(word, "*"))
     return guards
+
+
+def _sample(router: Router[Route], route: Route, host: str, word: str) -> Sample | None:
+    """Return a request that gets a route, if possible a GET with a random word in its path."""
+
+    def obstacle(sample: Sample) -> Route | None:
+        chosen = router.choose(sample.request())
+        return None if chosen is route else chosen
+
+    start = Sample(host.replace("*", word), Listener("", name=route.listener))
+    like = replace(route, methods=tuple(sorted(route.methods, key="GET".__ne__)))
+    with_word = f".*{word}.*" if route.pattern else re.sub(r"\*+", word, route.path_label)
+    narrower = (Paths.matching if route.pattern else Paths.written)(with_word)
+    for paths in [Paths.of(route), narrower], [Paths.of(route)]:
+        sample = find_sample(start, paths, [like], obstacle)
+        if sample and router.choose(sample.request()) is route:
+            return sample
+    return None
 
 
 def _narrowness(route: Route) -> tuple[bool, bool, bool, int]:
@@ -92,7 +138,7 @@ class SignOnCheck:
     ) -> list[ConfigFinding]:
         """Return the new or changed guards that admit everybody. `pools` are those of `new`."""
         known = guards_of(old)
-        guards = {guard: route for guard, route in guards_of(new).items() if guard not in known}
+        guards = {guard: one for guard, one in guards_of(new).items() if guard not in known}
         region = new.balancer.region if new.balancer else ""
         return [
             ConfigFinding.of(
@@ -106,7 +152,7 @@ class SignOnCheck:
         ]
 
     async def ask(
-        self, guards: Mapping[Guard, Route], pools: Mapping[str, Pool]
+        self, guards: Mapping[Guard, Question], pools: Mapping[str, Pool]
     ) -> dict[Guard, str | None]:
         """Return what each guard has admitted, or None if it has refused.
 
@@ -116,19 +162,13 @@ class SignOnCheck:
         pending = iter(guards.items())
 
         async def ask_next() -> None:
-            for guard, route in pending:
-                # No path can be derived from a regular expression, so that gets any.
-                word = secrets.token_hex(8)
-                host = guard.host.replace("*", word)
-                path = re.sub(r"\*+", word, route.path or "*")
-                path = path if path.startswith("/") else f"/{path}"
-                targets = self._targets(guard.auth, route, host, path, pools)
+            for guard, question in pending:
+                targets = self._targets(guard.auth, question, pools)
                 results = await asyncio.gather(*map(self._probe, targets))
                 if admitted := next((one for one in results if one.excerpt == ADMITTED), None):
-                    # Without the random part, the text stays the same when the question is repeated.
                     verdicts[guard] = (
                         f"{guard.auth.path} of the pool {guard.auth.pool} admits a request for "
-                        f"{guard.host}{path.replace(word, '*')} without a login ({admitted.reason})"
+                        f"{guard.host}{question.shown} without a login ({admitted.reason})"
                     )
                 elif any(one.ok for one in results):
                     verdicts[guard] = None
@@ -140,13 +180,15 @@ class SignOnCheck:
         return verdicts
 
     def _targets(
-        self, auth: ForwardAuth, route: Route, host: str, path: str, pools: Mapping[str, Pool]
+        self, auth: ForwardAuth, question: Question, pools: Mapping[str, Pool]
     ) -> Iterator[ProbeTarget]:
         """Yield the subrequest for a few servers, first those that are up."""
         pool = pools[auth.pool]
-        method = "GET" if not route.methods or "GET" in route.methods else route.methods[0]
+        route, sample, _ = question
+        # The sample's header fields are left out, since one of them may be a login.
+        host, target = sample.host, quote(sample.target, string.punctuation, "latin-1")
         schemes = (pools[name].client_scheme for name in route.pools if name in pools)
-        fields = anonymous_fields(method, next(filter(None, schemes), "https"), host, path)
+        fields = anonymous_fields(sample.method, next(filter(None, schemes), "https"), host, target)
         not_up = self._status().servers
         servers = sorted(
             pool.weighted.values(),
@@ -169,7 +211,7 @@ class SignOnMonitor(Component):
         self._balancer_routes: object = None  # the source of `_guards`
         self._region = ""
         self._pools: Mapping[str, Pool] = {}
-        self._guards: dict[Guard, Route] = {}
+        self._guards: dict[Guard, Question] = {}
         self._due_at: dict[Guard, float] = {}  # those that haven't refused yet
         self._admitted: dict[Guard, str] = {}
 

@@ -96,3 +96,34 @@ def test_the_route_of_a_region_is_checked_with_the_name_of_a_service(new_cluster
     route = {"match": {}, "pool": "web", "auth": {"forward": {"pool": "web", "path": "/auth"}}}
     cluster.file("dublin.yaml").update("balancer", routes=[route])
     assert f"--accept {FINDING}" in cluster.output(*apply_command(cluster), exit_code=1)
+
+
+@pytest.mark.parametrize(
+    ("earlier", "match", "expected"),
+    [
+        ([], {"path": {"regex": "/admin(/.*)?"}}, "GET /admin/[0-9a-f]{16}"),
+        ([], {"path": {"regex": "/a[0-9]"}, "method": ["OPTIONS", "GET"]}, "GET /a[0-9]"),
+        ([], {"path": "/index.php", "query": {"page": "admin"}}, r"GET /index\.php\?page=admin"),
+        ([{"path": {"regex": "/a/.{2,}"}}], {"path": "/a/*"}, "GET /a/.?"),
+        ([{"path": "/a/*", "method": ["GET"]}], {"path": "/a/*"}, "POST /a/[0-9a-f]{16}"),
+        ([], {"path": {"regex": r"/a\bb"}}, None),
+    ],
+)
+def test_a_node_asks_only_about_a_request_that_gets_the_guarded_route(
+    new_cluster, earlier, match, expected
+):
+    cluster = with_bundles(new_cluster)
+    guard(cluster)
+    routes = [{"match": one, "respond": {"status": 200}} for one in earlier]
+    auth = {"forward": {"pool": "web", "path": "/admits"}}
+    routes.append({"match": match, "pool": "web", "auth": auth})
+    routes.append({"match": {}, "respond": {"status": 200}})
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", http={"routes": routes})
+    start(cluster)
+    cluster.wait(5)
+    asked = [
+        " ".join(re.findall(r"X-Forwarded-(?:Method|Uri): (\S+)", one))
+        for one in subrequests(cluster)
+    ]
+    assert len(asked) == is_reported(cluster) == bool(expected)
+    assert all(re.fullmatch(expected, one) for one in asked), asked
