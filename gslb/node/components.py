@@ -438,7 +438,12 @@ class Components:
         self.dnssec_keys.signing = self.signing
         is_cold_start = not (restarts or context.old_workers)
         self.start_wait = StartWaitControl(
-            context, plans, members, evaluate, is_cold_start=is_cold_start
+            context,
+            plans,
+            members,
+            self.store.sync.left_values,
+            evaluate,
+            is_cold_start=is_cold_start,
         )
         self.reloads = Rollout(
             context,

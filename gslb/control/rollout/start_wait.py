@@ -2,7 +2,8 @@
 
 While a node was away, an apply may have added a login. Its saved revision would serve those paths to
 everybody. So the node first listens to the others, and catches up. After WAIT_MAX_S it serves what it
-has, because a node must be able to start alone (rule 9), and reports that until it knows better.
+has, because a node must be able to start alone (rule 9), and reports that until it knows better. It
+does so at once if every Redis refuses connections, since it has no other way to ask.
 
 Only a node with a deploy key and a Redis can miss a revision. After a restart in place, or when control
 is replaced, the node has been listening all along. balancer/proxy/start_hold.py holds the requests.
@@ -15,6 +16,7 @@ from collections.abc import Callable, Iterator
 
 from gslb.common.events import emit
 from gslb.control.cluster.members import Members
+from gslb.control.cluster.sync.left_values import LeftValues
 from gslb.control.plans.component import Plans
 from gslb.control.rollout import transitions
 from gslb.control.rollout.models import CONFIGURATION
@@ -43,6 +45,7 @@ class StartWaitControl(Component):
         context: NodeContext,
         plans: Plans,
         members: Members,
+        left: LeftValues,
         evaluate: Callable[[], None],
         *,
         is_cold_start: bool,
@@ -50,6 +53,7 @@ class StartWaitControl(Component):
         self._context = context
         self._plans = plans
         self._members = members
+        self._left = left
         self._evaluate = evaluate
         self._is_cold_start = is_cold_start
         self._is_in_doubt = False
@@ -59,6 +63,8 @@ class StartWaitControl(Component):
         """Find out whether the node can have missed anything. The rollout has read the keys."""
         can_miss = bool(self._plans.deploy_keys) and self._plans.config.shares_state
         self._is_in_doubt = self._is_cold_start and can_miss
+        if self._is_in_doubt:
+            self._left.wanted = CONFIGURATION
 
     def configure(self, plan: Plan) -> None:
         """Start the clock with the first Plan. Until then, the node neither serves nor listens."""
@@ -85,24 +91,39 @@ class StartWaitControl(Component):
                 if self.status is not None:
                     self.status = self.status._replace(generation=self._plans.plan.generation)
                     self._evaluate()
-            elif self.status is not None and time.monotonic() >= self.status.until:
+            elif self.status and (time.monotonic() >= self.status.until or self._is_in_vain()):
                 self.status = None
+                self._evaluate()
                 text = f"{self._context.node} serves with a configuration that may be outdated"
                 directory = str(self._context.config_directory)
                 emit(log, "configuration", directory, "unverified", text, reason=doubt)
+
+    def _is_in_vain(self) -> bool:
+        """Whether no other node can be heard, and there is no catch-up to finish.
+
+        A node without state keeps trying. Its files may be of any age, and the network of a new pod
+        may refuse its first connections.
+        """
+        revisions = self._plans.revisions
+        is_behind = revisions.is_joining or transitions.is_behind(revisions)
+        return self._members.is_refused and not is_behind
 
     def knows_newest(self) -> bool:
         """Whether the node has learnt from the others which revision is the newest confirmed one.
 
         One node that has been listening for a while is enough, so a dead site delays nobody. One that
-        has just started isn't, since it may have been away together with this one. Then it takes a
-        node of every edge and region.
+        has just started isn't, since it may have been away together with this one. Then it takes
+        the last report of every node that has run meanwhile, or else a node of every edge and region.
         """
         reported = self._members.values(CONFIGURATION, time.monotonic())
         states = {node: state for node, state in reported.items() if state is not None}
-        if any(state.newest > self._plans.revisions.newest.version for state in states.values()):
+        newest = self._plans.revisions.newest.version
+        if any(state.newest > newest for state in states.values()):
             return False  # its signed confirmation has yet to arrive
         if any(state.is_settled for state in states.values()):
+            return True
+        last = [left or states.get(node) for node, left in self._left.values.items()]
+        if last and all(state is not None and state.newest <= newest for state in last):
             return True
         config = self._plans.config
         nodes = *states, self._context.node

@@ -5,6 +5,7 @@ import shutil
 import pytest
 
 from gslb.control.rollout.start_wait import WAIT_MAX_S
+from gslb.store.redis import TTL_MS
 from tests.simulation.bundles import apply, with_bundles
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import configure, share_cookie_key, start
@@ -17,18 +18,22 @@ OUTDATED = "serves with a configuration that may be outdated"
 BOOT_S = 0.1  # until a node has its sockets
 
 
-def miss_a_guard(cluster, *away):
-    """Close /admin/* while some nodes are away."""
+def miss_a_guard(cluster, *away, then_s=20):
+    """Close /admin/* while some nodes are away, and return for how long they have been."""
     share_cookie_key(cluster)
     start(cluster)
     apply(cluster, "--skip-canary")
+    stopped_s = clock.elapsed_s
     cluster.stop(*away)
     services = cluster.file("gslb.yaml").get("services")
     for service in services.values():
         service["http"] = {"routes": [CLOSED, REST]}
     cluster.file("gslb.yaml").set("services", services)
+    for region in cluster.topology.regions:
+        cluster.file(f"{region}.yaml").update("balancer", routes=[])
     apply(cluster, "--skip-canary", "--accept", "untried")
-    cluster.wait(20)
+    cluster.wait(then_s)
+    return clock.elapsed_s - stopped_s
 
 
 def first_request(cluster, node, path="/admin/x"):
@@ -88,27 +93,71 @@ def test_a_whole_cluster_that_starts_waits_only_until_all_hear_each_other(new_cl
     assert cluster.get("virginia", timeout_s=2).status == 200
 
 
+@pytest.mark.parametrize("dead_for_s", [0, 20])
+def test_nodes_that_restart_together_do_not_wait_for_a_dead_site(new_cluster, dead_for_s):
+    cluster = with_bundles(new_cluster, region_count=2, round_trip_s=0.08)
+    start(cluster)
+    apply(cluster, "--skip-canary")
+    cluster.kill("dublin")
+    cluster.wait(dead_for_s)
+    cluster.kill("edge-1", "virginia")
+    cluster.wait(1)
+    cluster.start("edge-1")
+    status, waited_s = first_request(cluster, "virginia")
+    assert (status, waited_s < 1) == (200, True)
+    assert not cluster.logged("virginia", OUTDATED)
+
+
+@pytest.mark.parametrize("redis", ["kept its data", "is empty"])
+def test_a_short_absence_is_enough_to_miss_a_guard(new_cluster, redis):
+    cluster = with_bundles(new_cluster, region_count=2, edge_count=2)
+    away_s = miss_a_guard(cluster, "virginia", "edge-2", then_s=0)
+    assert away_s < TTL_MS / 1000 - 3
+    cluster.freeze("edge-1", "dublin")
+    if redis == "is empty":
+        cluster.kill(STORE)
+        cluster.start(STORE)
+    cluster.start("edge-2", "virginia")
+    cluster.wait(2)
+    cluster.thaw("edge-1", "dublin")
+    assert cluster.get("virginia", "/admin/x", timeout_s=20).status == 403
+
+
+def test_a_node_without_state_waits_for_a_redis_that_refuses_at_first(new_cluster):
+    cluster = with_bundles(new_cluster, region_count=2)
+    miss_a_guard(cluster, "virginia")
+    shutil.rmtree(cluster.nodes["virginia-a"].state_directory)
+    cluster.kill(STORE)
+    cluster.start("virginia")
+    cluster.wait(1)
+    cluster.start(STORE)
+    assert cluster.get("virginia", "/admin/x", timeout_s=20).status == 403
+
+
 @pytest.mark.rule(9)
 @pytest.mark.parametrize("node", ["virginia", "edge-1"])
-def test_without_redis_a_node_serves_what_it_has_and_reports_that(new_cluster, node):
+@pytest.mark.parametrize(("redis", "wait_s"), [("refuses", 0), ("hangs", WAIT_MAX_S)])
+def test_without_redis_a_node_serves_what_it_has_and_reports_that(new_cluster, node, redis, wait_s):
     cluster = with_bundles(new_cluster, region_count=2)
     start(cluster)
     apply(cluster, "--skip-canary")
-    cluster.kill(STORE, node)
+    cluster.kill(node)
+    (cluster.kill if redis == "refuses" else cluster.freeze)(STORE)
     status, waited_s = first_request(cluster, node)
     assert status in {200, 302}
-    assert WAIT_MAX_S - 1 < waited_s < WAIT_MAX_S + 0.5
+    assert wait_s - 1 < waited_s < wait_s + 0.5
     cluster.until(lambda: OUTDATED in headlines(cluster, node), within_s=2)
     assert cluster.logged(node, OUTDATED)
 
-    cluster.start(STORE)
+    (cluster.start if redis == "refuses" else cluster.thaw)(STORE)
     cluster.until(lambda: OUTDATED not in headlines(cluster, node), within_s=10)
 
 
 def test_dns_and_probes_do_not_wait(new_cluster):
     cluster = with_bundles(new_cluster, region_count=2, edge_count=2)
     start(cluster)
-    cluster.kill(STORE, "dublin", "edge-2")
+    cluster.freeze(STORE)
+    cluster.kill("dublin", "edge-2")
     cluster.until(lambda: cluster.resolve() == ["virginia"], within_s=5)
     cluster.start("dublin", "edge-2")
     cluster.until(lambda: cluster.resolve() == ["dublin"], within_s=WAIT_MAX_S - 1)
@@ -125,6 +174,8 @@ def test_a_node_that_cannot_miss_a_revision_does_not_wait(new_cluster, lacks):
         cluster = new_cluster(region_count=1)
         configure(cluster)
     start(cluster)
-    cluster.kill(STORE, "dublin")
+    if lacks != "Redis":
+        cluster.freeze(STORE)
+    cluster.kill("dublin")
     status, waited_s = first_request(cluster, "dublin")
     assert (status, waited_s < 0.5) == (200, True)

@@ -17,6 +17,7 @@ from typing import Any, Protocol
 from gslb.common.events import emit
 from gslb.common.logs import is_repeat
 from gslb.control.cluster.sync.inbox import Inbox
+from gslb.control.cluster.sync.left_values import LeftValues
 from gslb.control.cluster.sync.models import StoreEndpointStatus
 from gslb.control.cluster.sync.outbox import PRIORITIES, Outbox, is_urgent, priority
 from gslb.errors import StoreUnavailable
@@ -40,6 +41,7 @@ class Coordinator(Protocol):
     """What the endpoints of a node have in common. See StoreSync."""
 
     inbox: Inbox
+    left_values: LeftValues
     outbox: Outbox
     now_ms: Callable[[], int]
     bulk_uploads: asyncio.Semaphore
@@ -56,6 +58,7 @@ class StoreEndpoint:
 
     Attributes:
         up_since: Since when it has been working without losing data; None while it is down.
+        is_refused: Whether it is a single server, and has refused the last connection.
         trusted_until: When that ends unless it replies again.
         unsigned: The nodes whose last heartbeat had no valid signature, and when it was read.
         wakeup: Set it to start a round.
@@ -63,6 +66,7 @@ class StoreEndpoint:
 
     def __init__(self, number: int, url: str, cluster: str, sync: Coordinator) -> None:
         self.up_since: float | None = None
+        self.is_refused = False
         self.trusted_until = -math.inf
         self.unsigned: dict[str, float] = {}
         self.wakeup = asyncio.Event()
@@ -88,6 +92,7 @@ class StoreEndpoint:
         self._renew_at = 0.0
         self._invalid: list[ValueKey] = []  # to delete, so that their nodes write them again
         self._large: list[ValueKey] = []  # to download
+        self._left_reads: dict[ValueKey, int] = {}  # for the second round
         self._transfer_wakeups = [asyncio.Event() for _ in PRIORITIES]
 
     def loops(self) -> dict[str, Callable[[], Coroutine[Any, Any, None]]]:
@@ -117,6 +122,8 @@ class StoreEndpoint:
             try:
                 await self._run_round()
             except StoreUnavailable as error:
+                # Sentinels or a Cluster may be about to name another master.
+                self.is_refused = error.is_refused and self._store.kind == "single"
                 self._record_failure(str(error))
             gap_s = RETRY_S if self.up_since is None else ROUND_GAP_MIN_S
             await asyncio.sleep(began_at + gap_s - time.monotonic())
@@ -128,6 +135,8 @@ class StoreEndpoint:
         reply = await self._store.exchange(request)
 
         now = time.monotonic()
+        self._sync.left_values.receive(self._left_reads, reply)
+        self._left_reads = self._sync.left_values.reads(reply) if self._responded_at is None else {}
         self._record_success(now, was_emptied=not reply.previous)
         self._stored_sequence = sequence
         self._record_stored(request, reply, now)
@@ -140,7 +149,7 @@ class StoreEndpoint:
         for name in (*self._unstored(), *(key.name for key in self._large)):
             self._transfer_wakeups[priority(name)].set()
         await self._receive_heartbeats(reply.heartbeats, self._number)
-        if NO_ROOM in reply.values.values() and self._sync.nearest() is self:
+        if self._left_reads or (NO_ROOM in reply.values.values() and self._sync.nearest() is self):
             self.wakeup.set()
 
     def _next_round(self, now: float) -> Round:
@@ -163,7 +172,7 @@ class StoreEndpoint:
             cursors=self._inbox.cursors(self._number, now, is_nearest=is_nearest),
             renewals=list(self._stored_values) if now >= self._renew_at else [],
             writes=writes,
-            reads=self._inbox.reads(self._number, now, is_nearest=is_nearest),
+            reads=self._left_reads | self._inbox.reads(self._number, now, is_nearest=is_nearest),
         )
 
     def _unstored(self) -> dict[str, bytes]:
@@ -291,6 +300,7 @@ class StoreEndpoint:
         if self.up_since is None or was_emptied or now > self.trusted_until:
             self.up_since = now
         self.trusted_until = now + OUTAGE_S
+        self.is_refused = False
         self._reason = ""
         self._responded_at = now
         self._round_s = now - self._round_began_at

@@ -15,6 +15,7 @@ from gslb.common.tasks import keep_running
 from gslb.config.schema.config import Config
 from gslb.control.cluster.members import DISCOVERY_S, Members
 from gslb.control.cluster.sync.inbox import Inbox
+from gslb.control.cluster.sync.left_values import LeftValues
 from gslb.control.cluster.sync.models import StoreEndpointStatus
 from gslb.control.cluster.sync.outbox import Outbox
 from gslb.health.regions.region_reports import VIEW
@@ -74,6 +75,7 @@ class StoreSync:
         self.replays = ReplayGuard(node.name, lambda: secrets.token_hex(6))
         fields = list(DECLARED_FIELDS.values()) if node.reads_values else []
         self.inbox = Inbox(self.members, fields, signer, self.replays)
+        self.left_values = LeftValues(signer)
         self.outbox = Outbox(node.name, node.incarnation, signer, self.replays)
         self.now_ms = node.now_ms
         self.own_host = node.own_host
@@ -188,6 +190,7 @@ class StoreSync:
         self.members.connected_until = max((until for _, until in periods), default=now)
         settled = sum(now - since >= DISCOVERY_S for since, _ in periods)
         self.members.hears_all = settled == len(self._endpoints)
+        self.members.is_refused = all(endpoint.is_refused for endpoint in self._endpoints)
         if self.replays.hurry:
             self._hurry.set()
 
