@@ -38,18 +38,19 @@ def test_a_wrong_path_stops_an_apply_unless_the_file_allows_it(new_cluster):
     apply(cluster)
 
     guard(cluster, path="/sign_in")
-    output = " ".join(cluster.output(*apply_command(cluster), exit_code=1).split())
-    assert f"--accept {FINDING}" in output
+    command = apply_command(cluster, "--accept", "weaker-access")
+    output = " ".join(cluster.output(*command, exit_code=1).split())
+    assert FINDING in output
     assert "allow_anonymous: true" in output
     assert cluster.get("dublin", "/admin/x").status == 401
 
-    apply(cluster, "--accept", FINDING)
+    apply(cluster, "--accept", f"weaker-access,{FINDING}")
     cluster.until(lambda: is_reported(cluster), within_s=5)
     cluster.file("gslb.yaml").update(f"services/{NEAREST}", ttl="25s")
     apply(cluster)  # what hasn't changed blocks nothing
 
     guard(cluster, path="/other", allow_anonymous=True)
-    apply(cluster)
+    apply(cluster, "--accept", "weaker-access")
     cluster.until(lambda: not is_reported(cluster), within_s=5)
     assert cluster.get("dublin", "/admin/x").status == 200
 
