@@ -169,14 +169,6 @@ class RedisUrlError(GslbError):
 class StoreUnavailable(StateError):
     """The shared store doesn't respond. The caller continues with the state that it has."""
 
-    @property
-    def is_refused(self) -> bool:
-        """Whether its host has refused the connection."""
-        cause = self.__cause__
-        while cause is not None and not isinstance(cause, OSError):
-            cause = cause.__context__
-        return isinstance(cause, ConnectionRefusedError)
-
 
 class DatabaseUnavailable(StateError):
     """A local database can't be read or written. Traffic continues, but changes must wait.

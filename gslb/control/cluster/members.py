@@ -82,7 +82,6 @@ class Members:
         node: The name of this node, which is not in the table.
         has_store: Whether a Redis is configured.
         hears_all: Whether it reaches every Redis, so that a silent member reaches none.
-        is_refused: Whether every Redis refuses connections, so that no member can be heard.
         connected_at: Since when this node has been exchanging heartbeats; None while it isn't.
         connected_until: When that ends without another exchange, as in a frozen process.
         last_heard_at: When a new heartbeat of any member last arrived.
@@ -97,7 +96,6 @@ class Members:
         self.node = node
         self.has_store = has_store
         self.hears_all = False
-        self.is_refused = False
         self.connected_at: float | None = None
         self.last_heard_at = -math.inf
         self.known: dict[str, Member] = {}

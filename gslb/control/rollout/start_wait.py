@@ -3,7 +3,7 @@
 While a node was away, an apply may have added a login. Its saved revision would serve those paths to
 everybody. So the node first listens to the others, and catches up. After WAIT_MAX_S it serves what it
 has, because a node must be able to start alone (rule 9), and reports that until it knows better. It
-does so at once if every Redis refuses connections, since it has no other way to ask.
+also waits for a Redis that refuses connections, which may be starting after the same power cut.
 
 Only a node with a deploy key and a Redis can miss a revision. After a restart in place, or when control
 is replaced, the node has been listening all along. balancer/proxy/start_hold.py holds the requests.
@@ -91,22 +91,11 @@ class StartWaitControl(Component):
                 if self.status is not None:
                     self.status = self.status._replace(generation=self._plans.plan.generation)
                     self._evaluate()
-            elif self.status and (time.monotonic() >= self.status.until or self._is_in_vain()):
+            elif self.status is not None and time.monotonic() >= self.status.until:
                 self.status = None
-                self._evaluate()
                 text = f"{self._context.node} serves with a configuration that may be outdated"
                 directory = str(self._context.config_directory)
                 emit(log, "configuration", directory, "unverified", text, reason=doubt)
-
-    def _is_in_vain(self) -> bool:
-        """Whether no other node can be heard, and there is no catch-up to finish.
-
-        A node without state keeps trying. Its files may be of any age, and the network of a new pod
-        may refuse its first connections.
-        """
-        revisions = self._plans.revisions
-        is_behind = revisions.is_joining or transitions.is_behind(revisions)
-        return self._members.is_refused and not is_behind
 
     def knows_newest(self) -> bool:
         """Whether the node has learnt from the others which revision is the newest confirmed one.

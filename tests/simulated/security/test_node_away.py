@@ -123,10 +123,9 @@ def test_a_short_absence_is_enough_to_miss_a_guard(new_cluster, redis):
     assert cluster.get("virginia", "/admin/x", timeout_s=20).status == 403
 
 
-def test_a_node_without_state_waits_for_a_redis_that_refuses_at_first(new_cluster):
+def test_a_node_waits_for_a_redis_that_starts_after_it(new_cluster):
     cluster = with_bundles(new_cluster, region_count=2)
     miss_a_guard(cluster, "virginia")
-    shutil.rmtree(cluster.nodes["virginia-a"].state_directory)
     cluster.kill(STORE)
     cluster.start("virginia")
     cluster.wait(1)
@@ -136,8 +135,8 @@ def test_a_node_without_state_waits_for_a_redis_that_refuses_at_first(new_cluste
 
 @pytest.mark.rule(9)
 @pytest.mark.parametrize("node", ["virginia", "edge-1"])
-@pytest.mark.parametrize(("redis", "wait_s"), [("refuses", 0), ("hangs", WAIT_MAX_S)])
-def test_without_redis_a_node_serves_what_it_has_and_reports_that(new_cluster, node, redis, wait_s):
+@pytest.mark.parametrize("redis", ["refuses", "hangs"])
+def test_without_redis_a_node_serves_what_it_has_and_reports_that(new_cluster, node, redis):
     cluster = with_bundles(new_cluster, region_count=2)
     start(cluster)
     apply(cluster, "--skip-canary")
@@ -145,7 +144,7 @@ def test_without_redis_a_node_serves_what_it_has_and_reports_that(new_cluster, n
     (cluster.kill if redis == "refuses" else cluster.freeze)(STORE)
     status, waited_s = first_request(cluster, node)
     assert status in {200, 302}
-    assert wait_s - 1 < waited_s < wait_s + 0.5
+    assert WAIT_MAX_S - 1 < waited_s < WAIT_MAX_S + 0.5
     cluster.until(lambda: OUTDATED in headlines(cluster, node), within_s=2)
     assert cluster.logged(node, OUTDATED)
 

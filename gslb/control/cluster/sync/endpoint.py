@@ -58,7 +58,6 @@ class StoreEndpoint:
 
     Attributes:
         up_since: Since when it has been working without losing data; None while it is down.
-        is_refused: Whether it is a single server, and has refused the last connection.
         trusted_until: When that ends unless it replies again.
         unsigned: The nodes whose last heartbeat had no valid signature, and when it was read.
         wakeup: Set it to start a round.
@@ -66,7 +65,6 @@ class StoreEndpoint:
 
     def __init__(self, number: int, url: str, cluster: str, sync: Coordinator) -> None:
         self.up_since: float | None = None
-        self.is_refused = False
         self.trusted_until = -math.inf
         self.unsigned: dict[str, float] = {}
         self.wakeup = asyncio.Event()
@@ -122,8 +120,6 @@ class StoreEndpoint:
             try:
                 await self._run_round()
             except StoreUnavailable as error:
-                # Sentinels or a Cluster may be about to name another master.
-                self.is_refused = error.is_refused and self._store.kind == "single"
                 self._record_failure(str(error))
             gap_s = RETRY_S if self.up_since is None else ROUND_GAP_MIN_S
             await asyncio.sleep(began_at + gap_s - time.monotonic())
@@ -300,7 +296,6 @@ class StoreEndpoint:
         if self.up_since is None or was_emptied or now > self.trusted_until:
             self.up_since = now
         self.trusted_until = now + OUTAGE_S
-        self.is_refused = False
         self._reason = ""
         self._responded_at = now
         self._round_s = now - self._round_began_at

@@ -190,7 +190,6 @@ class StoreSync:
         self.members.connected_until = max((until for _, until in periods), default=now)
         settled = sum(now - since >= DISCOVERY_S for since, _ in periods)
         self.members.hears_all = settled == len(self._endpoints)
-        self.members.is_refused = all(endpoint.is_refused for endpoint in self._endpoints)
         if self.replays.hurry:
             self._hurry.set()
 
