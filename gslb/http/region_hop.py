@@ -26,6 +26,11 @@ as a hop: the request may still go to the region of its session, or leave a drai
 
 `X-Gslb-Hop: check` marks the request of a health check. It is not forwarded, and not counted as a
 client's request. A forged one only keeps its request in the region, and costs it its vote.
+
+The hop field ends at the next region, but a pool there may lead back to the first. So a region also
+adds `X-Gslb-Via: eu-west/www.example.com`, which is passed on like any other field, and it forwards
+no request that has its own mark. The mark names the host, because a request that returns with
+another one is not in a loop. A forged mark has no more effect than a forged hop field.
 """
 
 import binascii
@@ -53,6 +58,7 @@ _match_value = re.compile(
     rb"(?:;service=([a-z0-9*._-]{1,253}))?);sig=([A-Za-z0-9_-]{16})"
 ).fullmatch
 _HOST_LINE = re.compile(rb"\r\nhost:[^\r\n]*", re.IGNORECASE)
+_find_via_values = re.compile(rb"\n(?i:x-gslb-via):([^\r]*+)").findall
 _URL_SAFE = bytes.maketrans(b"+/", b"-_")  # RFC 4648 §5
 
 
@@ -123,6 +129,19 @@ def without_signature(request: bytes) -> bytes:
     """Remove the field that `sign` has just added."""
     end = request.index(b"\r\n\r\n")
     return request[: request.rindex(b"\r\nX-Gslb-Hop: ", 0, end)] + request[end:]
+
+
+def with_via(request: bytes, region: str, host: str) -> bytes:
+    """Mark a request for this host as forwarded by this region."""
+    line = f"\r\nX-Gslb-Via: {region}/{host}\r\n\r\n"
+    return request.replace(b"\r\n\r\n", line.encode(), 1)
+
+
+def has_via(head: bytes, region: str, host: str) -> bool:
+    """Whether a head has the mark of `with_via`. Another proxy may have joined several in a list."""
+    if not (values := _find_via_values(head)):
+        return False
+    return f"{region}/{host}".encode() in map(bytes.strip, b",".join(values).split(b","))
 
 
 def verify(

@@ -3,7 +3,7 @@
 Whether it may depends on the request, and on the *purpose* for which it would leave:
 
     a request that …                        ForLeader   ForSession   the other purposes
-    has come from another region            no          no           no
+    was already forwarded (region_hop.py)   no          no           no
     has a route that stays in its region    no          no           no
     has no site, or would change its route  no          no           no
     has its site only by its route          yes         no           until it is turned back

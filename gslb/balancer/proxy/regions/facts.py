@@ -41,7 +41,7 @@ class RequestFacts(NamedTuple):
     Attributes:
         host: Its Host, without the port.
         site: None if it has no service with another region.
-        is_from_region: Another region has forwarded it, or it claims so.
+        is_from_region: Another region has forwarded it, or this one has before, or it claims so.
         was_turned_back: See `RequestHistory`.
         is_check: It has the token of a service's health check.
     """

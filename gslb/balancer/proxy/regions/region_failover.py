@@ -279,7 +279,7 @@ class RegionFailover:
             host_name(exchange.host),
             self.sites.find(exchange),
             exchange.route.config,
-            exchange.is_from_region,
+            self.hop.was_forwarded(exchange),
             exchange.placement.history.was_turned_back,
             exchange.request.is_check,
         )
@@ -346,7 +346,7 @@ class RegionFailover:
         assert host is not None
         site = RequestSite(host.service, host.service, is_service_name=True)
         request = RequestFacts(
-            host_name(exchange.host), site, exchange.route.config, exchange.is_from_region
+            host_name(exchange.host), site, exchange.route.config, self.hop.was_forwarded(exchange)
         )
         client = self.hop.client_of(exchange)
         now = self._runtime.clock()

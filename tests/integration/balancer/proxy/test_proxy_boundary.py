@@ -177,6 +177,36 @@ async def test_regions_that_disagree_do_not_loop(cluster):
     assert not cluster.seen
 
 
+@pytest.mark.parametrize(
+    ("regions", "result"), [(["eu"], "503 no_healthy_server"), (["eu", "us"], "us")]
+)
+async def test_a_request_that_returns_through_a_pool_is_not_forwarded_again(
+    cluster, regions, result
+):
+    cluster.globex["regions"] = regions
+    await cluster.start(replace(status_with(), draining="us" in regions))
+    cluster.services[WILDCARD]["regions"] = ["eu"]
+    back = {"host": "127.0.0.1", "port": cluster.us.port}
+    cluster.files["eu"]["balancer"]["pools"]["web"]["servers"] = [back]
+    cluster.others["eu"].proxy.swap(World(cluster.plan_of("eu"), status_with()))
+    assert await asyncio.wait_for(cluster.get(GLOBEX), 1) == result
+    assert cluster.us.proxy.runtime.number == 2  # the requests that it has received
+
+
+@pytest.mark.parametrize(
+    ("via", "result"),
+    [
+        (f"us/{GLOBEX}", "421 wrong_region"),
+        (f"uk/{GLOBEX}, us/{GLOBEX}", "421 wrong_region"),
+        (f"uk/{GLOBEX}, plus/{GLOBEX}, us/{ACME}", "eu"),
+    ],
+)
+async def test_only_the_mark_of_this_region_and_host_prevents_forwarding(cluster, via, result):
+    await cluster.start()
+    assert await cluster.get(GLOBEX, f"x-gslb-via: {via}\r\n") == result
+    assert await cluster.get(GLOBEX) == "eu"
+
+
 @pytest.mark.parametrize(("mode", "result"), [("redirect", "eu"), ("refuse", "421 wrong_region")])
 async def test_only_the_mode_refuse_prevents_forwarding(cluster, mode, result):
     cluster.balancer["region_failover"] = mode

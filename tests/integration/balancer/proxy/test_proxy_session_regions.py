@@ -103,7 +103,8 @@ async def test_a_request_is_served_where_its_session_lives(cluster):
     assert both.away("us-east") == 4
     head = next(server.heads[-1] for server in both.servers["eu-west"] if server.heads)
     assert fields_of(head)["x-forwarded-for"] == "127.0.0.1"
-    assert b"gslb" not in head.lower().replace(b"via: 1.1 gslb", b"")
+    assert fields_of(head)["x-gslb-via"] == "us-east/www.example.com"
+    assert b"gslb" not in head.lower().replace(b"x-gslb-via", b"")
 
 
 async def test_only_requests_for_services_are_forwarded(cluster):
