@@ -5,7 +5,14 @@ import contextlib
 import pytest
 
 from gslb.tools.demo.clients import NoAnswer
-from tests.simulation.bundles import during_apply, interrupted_apply, phase_at, versions
+from tests.simulation.bundles import (
+    PUBLIC_FILE,
+    config_directory,
+    during_apply,
+    interrupted_apply,
+    phase_at,
+    versions,
+)
 from tests.simulation.canaries import (
     HARMLESS,
     apply,
@@ -264,5 +271,21 @@ def test_no_request_fails_while_a_service_changes_its_region(new_cluster, swaps)
     place("virginia", "dublin" if swaps else "virginia")
     apply(cluster, "--accept", "clients-move,new-addresses", exit_code=0)
     cluster.wait(5)
+    assert error_rate(cluster.trace.requests) == 0
+    assert responding_servers(cluster, "dublin").keys() == {"virginia-web-1"}
+
+
+@pytest.mark.long
+def test_no_request_fails_in_a_move_by_reloads_if_the_new_region_is_first(new_cluster):
+    cluster = restartable(new_cluster, edge_count=1)
+    (config_directory(cluster) / PUBLIC_FILE).unlink()
+    services = {NEAREST: {"regions": ["dublin"]}, OTHER: {"regions": ["dublin", "virginia"]}}
+    cluster.file("gslb.yaml").set("services", services)
+    visit(cluster, Crowd("dublin", 3, from_s=0))
+    cluster.file("gslb.yaml").set("services", services | {NEAREST: {"regions": ["virginia"]}})
+    for node in ("virginia", "dublin", "edge-1"):
+        cluster.deploy(node)
+        cluster.output("reload", "--accept", "clients-move,new-addresses", on=node)
+        cluster.wait(3)
     assert error_rate(cluster.trace.requests) == 0
     assert responding_servers(cluster, "dublin").keys() == {"virginia-web-1"}
