@@ -22,6 +22,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.region import RegionFile
 from gslb.config.schema.short_forms import expand
 from gslb.config.service_routes import add_service_routes
+from gslb.config.validate.boundary import check_boundary
 from gslb.config.validate.child_zones import check_ds_records
 from gslb.config.validate.client_certificates import check_client_certificates
 from gslb.config.validate.config import check_all
@@ -167,6 +168,7 @@ def load(
         check_subdivisions(main.document, config)
         if not any(one.problems for one in documents):
             check_headers(main, regions, config)
+            check_boundary(regions, config)
             check_guards(main, regions, config)
     problems = [problem for document in documents for problem in document.problems]
     tolerated = [problem for document in documents for problem in document.tolerated]

@@ -4,12 +4,17 @@ balancer/proxy/regions/boundary.py keeps their requests from the region's server
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
+from functools import cache, partial
 
+from gslb.balancer.routing.foreign_hosts import ForeignTable, foreign_host
 from gslb.config.compile.region_failover import compile_foreign_rule
-from gslb.config.compile.region_names import authorities, is_defined, route_host
+from gslb.config.compile.region_names import authorities, route_host
 from gslb.config.schema.config import Config
+from gslb.edge.dns.wire import NS, name_text, suffixes
+from gslb.edge.dns.zone_builder import STEERED_TYPES, wire_name
+from gslb.edge.dns.zone_image import ZoneImage
 from gslb.edge.dns.zones import Zones
 from gslb.http.request import host_name
 from gslb.model import Balancer, Plan, Region, Service, Zone, closest
@@ -25,16 +30,10 @@ def with_foreign_services(
 ) -> Balancer:
     """Add `foreign_hosts` and `foreign` to the region failover of a balancer."""
     here = regions[balancer.region]
-    foreign = {
-        name: service
-        for name, service in services.items()
-        if not service.home and here.name not in service.region_names
-    }
-    if not foreign:
+    if not (foreign := _foreign_services(here, services)):
         return balancer
 
-    hosts = _hosts(here, services, foreign)
-    hosts |= dict.fromkeys(_other_sites(balancer, config, hosts))
+    hosts = foreign_tables(config, [here], services)[here.name]
     rule = replace(balancer.region_failover, foreign_hosts=hosts)
     if rule.mode == "refuse":
         return replace(balancer, region_failover=rule)
@@ -50,6 +49,30 @@ def with_foreign_services(
     own = replace(own, hides_clients=not config.secrets.cookie)
     rule = replace(rule, foreign=own, pools={**rule.pools, **own.pools})
     return replace(balancer, region_failover=rule)
+
+
+def foreign_tables(
+    config: Config, regions: Iterable[Region], services: Mapping[str, Service]
+) -> dict[str, ForeignTable]:
+    """Return `foreign_hosts` for each of these regions, which have balancers."""
+    records = _names_with_records(config, services)
+    tables: dict[str, ForeignTable] = {}
+    for here in regions:
+        foreign = _foreign_services(here, services)
+        hosts = _hosts(here, services, foreign)
+        # DNS doesn't answer these names for a foreign service, even if its wildcard covers them.
+        others = (name for name, target in records.items() if target not in foreign)
+        hosts = dict.fromkeys(others) | hosts
+        tables[here.name] = hosts | dict.fromkeys(_own_sites(here.name, config, hosts))
+    return tables
+
+
+def _foreign_services(here: Region, services: Mapping[str, Service]) -> dict[str, Service]:
+    return {
+        name: service
+        for name, service in services.items()
+        if not service.home and here.name not in service.region_names
+    }
 
 
 def _may_forward(here: Region, other: Region, config: Config) -> bool:
@@ -93,19 +116,59 @@ def _hosts(
     return hosts
 
 
-def _other_sites(
-    balancer: Balancer, config: Config, hosts: Mapping[str, ForeignHost | None]
-) -> Iterator[str]:
-    """Yield the hosts of the routes that are below a foreign wildcard, but have records of their own.
+def _named_hosts(config: Config, region: str) -> set[str]:
+    """Return the hosts of a region's routes, including those from its services."""
+    routes = config.balancers[region].routes
+    return {host for route in routes for host in route.match.hosts}
 
-    DNS doesn't answer them for that service, so they are other sites.
+
+def _own_sites(region: str, config: Config, hosts: ForeignTable) -> Iterator[str]:
+    """Yield the foreign hosts that a region serves all the same, because its routes name them.
+
+    If the service has only other balancers, such as a CDN, this region is their origin. And a name
+    that only a wildcard covers is a site of this region, unless a region of the wildcard names it
+    too. Then it is the service's, and the routes here may be no more than a copy.
     """
-    named = {host_name(host.lower()) for route in balancer.routes for host in route.hosts}
-    covered = sorted(host for host in named - hosts.keys() if hosts.get(closest(host, hosts)))
-    if covered:
-        images = config.zone_images.items()
-        zones = Zones([Zone(origin, origin, image, 1) for origin, image in images], ())
-        yield from (host for host in covered if is_defined(host, zones))
+    named = cache(partial(_named_hosts, config))
+    for host in named(region):
+        if (foreign := foreign_host(host, hosts)) is None:
+            continue
+        service = config.services[foreign.service]
+        others = config.balancers.keys() & service.regions
+        if not others:
+            yield from (host, *service.aliases) if host == foreign.service else (host,)
+        elif host not in hosts and not any(host in named(other) for other in others):
+            yield host
+
+
+def _names_with_records(config: Config, services: Mapping[str, Service]) -> dict[str, str]:
+    """Return the names below wildcards for which DNS has addresses, or a delegation, of their own.
+
+    Each comes with the service that its CNAME or ALIAS record leads to, or "". Only the wildcards of
+    services that some balancer lacks are examined.
+    """
+    parents = frozenset(
+        wire_name(host.removeprefix("*."))
+        for name, section in config.services.items()
+        if config.balancers.keys() - section.regions
+        for host in (name, *section.aliases, *map(route_host, section.urls.values()))
+        if host[0] == "*"
+    )
+    if not parents:
+        return {}
+    images = config.zone_images.items()
+    zones = Zones([Zone(origin, origin, image, 1) for origin, image in images], services.values())
+    names: dict[str, str] = {}
+    for _, image in images:
+        for name, kinds in ZoneImage(image.data).types():
+            if parents.isdisjoint(suffixes(name)):
+                continue
+            if NS in kinds and name not in zones.by_origin:
+                names |= dict.fromkeys((name_text(name), f"*.{name_text(name)}"), "")
+            elif not kinds.isdisjoint(STEERED_TYPES):
+                target = zones.final_target(name)
+                names[name_text(name)] = target.name if isinstance(target, Service) else ""
+    return names
 
 
 def kept_hosts(plan: Plan, confirmed: Config, candidate: Config) -> frozenset[str]:

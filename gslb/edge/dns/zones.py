@@ -385,7 +385,7 @@ class Zones:
         self.external_targets: dict[bytes, str] = {}
         self.alias_services: dict[bytes, Service] = {}
         for owner, target in self.aliases.items():
-            final_target = self._final_target(target)
+            final_target = self.final_target(target)
             if isinstance(final_target, Service):
                 self.alias_services[owner] = final_target
             elif final_target:
@@ -398,7 +398,7 @@ class Zones:
             zone.origin: self._signed_version(zone) for zone in origins.values() if zone.dnssec
         }
 
-    def _final_target(self, target: bytes) -> Service | str | None:
+    def final_target(self, target: bytes) -> Service | str | None:
         """Follow the chain from `target` to a service, or to a host name outside our zones."""
         for _ in range(CHAIN_MAX):
             zone = self.find(target)

@@ -12,8 +12,8 @@ on a new connection (RFC 9110 §15.5.20). config/compile/foreign_services.py fin
 from collections.abc import Callable
 
 from gslb.balancer.proxy.service_cells import HOST_MAX, HOSTS_MAX
-from gslb.http.request import host_name
-from gslb.model import Plan, closest
+from gslb.balancer.routing.foreign_hosts import foreign_host
+from gslb.model import Plan
 from gslb.model.balancing import ForeignHost
 
 
@@ -27,8 +27,7 @@ class ForeignHosts(dict[str, ForeignHost | None]):
             self.table = {**self.table, **dict.fromkeys(plan.kept_hosts)}
 
     def __missing__(self, host: str) -> ForeignHost | None:
-        key = host.lower()
-        found = self.table.get(key if key in self.table else closest(host_name(key), self.table))
+        found = foreign_host(host.lower(), self.table)
         if len(self) >= HOSTS_MAX:
             self.clear()
         if len(host) <= HOST_MAX:

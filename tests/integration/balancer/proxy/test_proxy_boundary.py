@@ -129,11 +129,11 @@ async def test_a_foreign_wildcard_leaves_the_region_its_own_names(cluster):
     cluster.globex["regions"] = ["us"]
     cluster.files["us"]["url"] = "http://us.app.example.com:8080"
     cluster.zone["records"] = [{"name": "wiki.app", "type": "A", "data": "192.0.2.3"}]
-    wiki = "wiki.app.example.com"
-    cluster.balancer["routes"].insert(0, {"match": {"host": [wiki, ACME]}, "pool": "other"})
+    wiki, grafana = "wiki.app.example.com", "grafana.app.example.com"
+    cluster.balancer["routes"].insert(0, {"match": {"host": grafana}, "pool": "other"})
     await cluster.start()
     assert [await cluster.get(host) for host in (ACME, f"a.{ACME}")] == ["eu", "eu"]
-    for host in (GLOBEX, wiki, "us.app.example.com:8080"):
+    for host in (GLOBEX, wiki, grafana, "us.app.example.com:8080"):
         assert await cluster.get(host) == "us"
 
 
@@ -227,6 +227,11 @@ async def test_another_balancer_gets_no_request(cluster):
     eu.update(targets=eu.pop("addresses"), check={"type": "http", "url": eu["url"]})
     cluster.reload()
     assert await cluster.get(GLOBEX) == "421 wrong_region"
+
+    # It may be a CDN, whose origin is here.
+    cluster.balancer["routes"].insert(0, {"match": {"host": GLOBEX}, "pool": "other"})
+    cluster.reload()
+    assert [await cluster.get(host) for host in (GLOBEX, ALIAS)] == ["us", "us"]
 
 
 @pytest.mark.parametrize(
