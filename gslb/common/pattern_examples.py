@@ -15,7 +15,7 @@ from itertools import product
 from operator import and_
 from typing import NamedTuple
 
-from gslb.common.patterns import MATCHERS_MAX, TOKEN, compile_pattern
+from gslb.common.patterns import MATCHERS_MAX, PATTERN_TOKEN, compile_pattern
 
 # The search gives up after this many states. Only an unusual pattern in `avoiding`, such as
 # `.*a.{20}`, needs more.
@@ -27,8 +27,8 @@ GAP, WIDE_GAP = "\t", "\n"  # in a `skeleton`
 _ALPHABET = "".join(
     dict.fromkeys(f"x{string.ascii_lowercase}{string.digits}/.-_{string.printable[:-5]}")
 )
-# What TOKEN doesn't read one character at a time, and the escapes in which that doesn't count.
-_SPECIAL = re.compile(r"\\Q(.*?)(?:\\E|\Z)|\\?%|\\.")
+# What PATTERN_TOKEN doesn't read one character at a time, and the escapes in which that doesn't count.
+_SPECIAL = re.compile(r"\\Q(.*?)(?:\\E|\Z)|\\?%|\\.", re.DOTALL)
 _COUNTS = {"*": (0, None), "+": (1, None), "?": (0, 1)}
 _END = 0  # the state in which an automaton accepts
 
@@ -49,7 +49,7 @@ def _tokens(pattern: str) -> Iterator[re.Match[str]]:
         text = "%" if special[0].endswith("%") and special[1] is None else special[1]
         return special[0] if text is None else "".join(rf"\x{ord(one):02x}" for one in text)
 
-    return TOKEN.finditer(_SPECIAL.sub(plain, pattern))
+    return PATTERN_TOKEN.finditer(_SPECIAL.sub(plain, pattern))
 
 
 @lru_cache(MATCHERS_MAX)
@@ -211,7 +211,7 @@ def group_spans(pattern: str) -> list[tuple[int, int]]:
     """Return where the text inside each numbered group of a valid pattern begins and ends."""
     spans: list[tuple[int, int]] = []
     opened: list[int | None] = []  # the index in `spans`, or None for a group without a number
-    for token in TOKEN.finditer(pattern):
+    for token in PATTERN_TOKEN.finditer(pattern):
         if token["open"]:
             opened.append(None if token[0].endswith(":") else len(spans))
             if opened[-1] is not None:

@@ -25,7 +25,7 @@ _STARS = re.compile(r"(\*+)")
 # Quoted text, and a percent sign whose digits can't be told from the text after them.
 _find_unsupported = re.compile(r"\\Q|\\%|%(?!\w\w)").search
 # The syntax of RE2, as far as `covering_globs` and pattern_examples.py need it.
-TOKEN = re.compile(
+PATTERN_TOKEN = re.compile(
     r"""(?P<flags>\(\?[-a-zU]*\))
     | (?P<open>\((?:\?[-a-zU]*:|\?P?<\w+>)?)
     | (?P<anchor>[$^]|\\[AzbB])
@@ -114,7 +114,7 @@ def covering_globs(pattern: str) -> set[str]:
     They keep its literal text, apart from case, and ``*`` stands for any text:
     ``.*/\.(git|svn)/.*`` gives ``*/.git/*`` and ``*/.svn/*``.
     """
-    return {"*"} if _find_unsupported(pattern) else _globs_of_group(TOKEN.finditer(pattern))
+    return {"*"} if _find_unsupported(pattern) else _globs_of_group(PATTERN_TOKEN.finditer(pattern))
 
 
 def _globs_of_group(tokens: Iterator[re.Match[str]]) -> set[str]:

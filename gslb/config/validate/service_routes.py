@@ -112,7 +112,7 @@ def _check_unreached_guards(cluster: ClusterFile, source: Source[RegionFile]) ->
             own.document.tolerate(
                 own.path_of(index),
                 "this guard gets no requests of the region's services, which all have `http`",
-                "move it to their `http.routes` in gslb.yaml, or give it a `host`",
+                "add it to their `http.routes` in gslb.yaml, or give it a `host`",
             )
 
 

@@ -305,8 +305,9 @@ def test_a_guard_for_one_alias_leaves_a_way_by_the_others():
 
 
 def test_a_guard_in_the_regions_file_does_not_apply_to_a_service_with_routes():
-    [error] = errors_of(files(site(), west=site(GUARD)))
-    assert error.path == f"services.{WWW}.http.routes[0]"
+    paths = {one.path for one in errors_of(files(site(), west=site(GUARD)))}
+    assert paths == {f"services.{WWW}.http.routes[0]", "balancer.routes[0]"}
+    assert errors_of(files(site(GUARD), west=site(GUARD))) == []
 
 
 def test_the_regions_of_a_service_share_one_error():
