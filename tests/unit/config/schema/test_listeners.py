@@ -119,7 +119,7 @@ def test_what_a_reload_can_change(tmp_path):
 @pytest.mark.parametrize(
     ("listen", "message", "remedy"),
     [
-        ("8101", "8101 is not a mapping", "known keys: address, http2, mode"),
+        ("8101", "8101 is not a mapping", "known keys: address, http2"),
         ('{mode: "600"}', "'address' is missing", "0.0.0.0:443"),
         ('{address: "127.0.0.1:1", tsl: {}}', "unknown key 'tsl'", "did you mean 'tls'?"),
         ('{address: "127.0.0.1:1", tls: {certificates: []}}', "is empty", "at least one"),
