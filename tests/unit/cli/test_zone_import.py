@@ -268,7 +268,14 @@ def test_another_site_needs_a_location(folder, place):
     records = failover(API, FRANKFURT, ELSEWHERE)
     output = folder.refuses(records, "--new-region", ELSEWHERE)
     assert f"the location of {ELSEWHERE} is unknown" in output
-    assert "1 new regions" in folder.imports(records, "--new-region", f"{ELSEWHERE}={place}")
+    options = "--new-region", f"{ELSEWHERE}={place}"
+    result = run_import(
+        folder.path.parent, records, CHECKS, *options, into=folder.config, city=None
+    )
+    assert (result.exit_code, "allow_plaintext" in result.output) == (2, True)
+    [new] = folder.config.glob("*-secondary.yaml")
+    ConfigFile(new).add("allow_plaintext", True)
+    assert gslb("check", folder.config).exit_code == 0
     config = Imported(folder.config).config
     assert round(config.regions[config.services[API].regions[1]].location.latitude) == 49
     assert folder.answer(API, "Berlin", down="frankfurt") == ELSEWHERE
