@@ -51,6 +51,8 @@ def record_result(
 
     if verdict is CheckVerdict.COUNTS:
         _count(server, probe, now)
+        if server.has_timed_out and (error := pool.busy.late_error(name)):
+            server.reason = f"{error}, which takes longer than the check's timeout"
     else:
         _ignore(server, probe, verdict, now)
     if probe.ok:

@@ -38,3 +38,16 @@ def test_the_errors_of_a_paused_service_do_not_count(is_paused, verdict, states)
     for now in (1.0, 2.0):
         last, _ = record_result(server, pool, error, Circumstances(is_paused=is_paused), now)
     assert (last, monitor.evaluate({})) == (verdict, states)
+
+
+def test_a_server_that_late_errors_take_down_has_them_as_its_reason():
+    monitor = monitor_of(HEALTH)
+    server, pool = monitor.health.checked["web/web-1"], monitor.health.pools["web"]
+    timeout = ProbeResult(False, "no answer within 1 s", took_s=HEALTH.timeout_s)
+    late = ProbeResult(False, "status 503", round_trip_s=0.001, excerpt=b"", took_s=9)
+    reasons = []
+    for now in (1.0, 2.0, 3.0):
+        record_result(server, pool, timeout, Circumstances(), now)
+        reasons.append(server.reason.partition(",")[0])
+        pool.busy.record_patient_check("web-1", late, now, timeout_s=HEALTH.timeout_s)
+    assert reasons == [timeout.reason, timeout.reason, late.reason]
