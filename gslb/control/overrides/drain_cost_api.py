@@ -68,7 +68,8 @@ class DrainCosts(Component):
                 move_sessions=move_sessions,
             )
             moved = () if move_sessions else _held_services(plan, after, drained)
-            return DrainCost(lost_logins, _stranded_names(plan, status, target), moved)
+            stranded = _stranded_names(plan, status, target)
+            return DrainCost(lost_logins, stranded, moved, _staying_services(plan, drained))
 
         async with self._lock:
             # The drain of a server costs nothing, because the server keeps its sessions.
@@ -87,6 +88,17 @@ def _held_services(plan: Plan, after: Status, drained: frozenset[str]) -> list[s
         for name, regions in after.held.items()
         if not plan.services[name].home
         and any(service_key(name, one) in drained for one in regions)
+    )
+
+
+def _staying_services(plan: Plan, drained: frozenset[str]) -> list[str]:
+    """Return the services whose only region is drained. No rule refuses that: see safety.py."""
+    return sorted(
+        name
+        for name, service in plan.services.items()
+        if not service.home
+        and len(service.regions) == 1
+        and service_key(name, service.regions[0].name) in drained
     )
 
 

@@ -172,6 +172,7 @@ class LostLogins:
 
 
 StrandedNames = Annotated[Sequence[str], doc("the claimed names that no other region can serve")]
+StayingServices = Annotated[Sequence[str], doc("the services that have no other region")]
 MovedServices = Annotated[
     Sequence[str], doc("the services whose sessions move at once, because their failback is manual")
 ]
@@ -184,6 +185,7 @@ class DrainCost:
     lost_logins: Sequence[LostLogins]
     stranded_names: StrandedNames = ()
     moved_services: MovedServices = ()
+    staying_services: StayingServices = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

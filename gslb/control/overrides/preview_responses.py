@@ -9,6 +9,7 @@ from gslb.control.overrides.models import (
     LostLogins,
     MovedServices,
     RegionRisks,
+    StayingServices,
     StrandedNames,
 )
 from gslb.control.status.client_groups import ClientGroup, Measured
@@ -54,6 +55,7 @@ class OverridePreview:
     lost_logins: Sequence[LostLogins] = ()
     stranded_names: StrandedNames = ()
     moved_services: MovedServices = ()
+    staying_services: StayingServices = ()
     risks: RegionRisks = field(default_factory=RegionRisks)
     replaces: Annotated[Sequence[ActiveOverride], doc("the overrides that it would end")] = ()
     emptied_pools: Annotated[

@@ -95,6 +95,7 @@ class OverridePreviews:
             lost_logins=cost.lost_logins,
             stranded_names=cost.stranded_names,
             moved_services=cost.moved_services,
+            staying_services=cost.staying_services,
         )
 
     def _traffic(self) -> list[TrafficReport]:

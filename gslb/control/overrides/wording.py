@@ -21,7 +21,12 @@ def in_words(preview: OverridePreview, request: OverrideRequest) -> OverridePrev
     """Add the sentences and the command to the figures of a preview."""
     by_gain = sorted(preview.regions, key=lambda region: region.share - region.share_after)
     receivers = [region for region in by_gain if region.share_after > region.share]
-    cost = DrainCost(preview.lost_logins, preview.stranded_names, preview.moved_services)
+    cost = DrainCost(
+        preview.lost_logins,
+        preview.stranded_names,
+        preview.moved_services,
+        preview.staying_services,
+    )
     is_refused = bool(preview.violation) and not request.break_glass
     effects = [
         *safety_effects(preview, break_glass=request.break_glass),
@@ -172,6 +177,8 @@ def cost_effects(cost: DrainCost) -> Iterator[Effect]:
     if names := some_names(cost.stranded_names):
         text = f"Clients stay, because no other region can serve {names}; see `gslb zone claims`."
         yield Effect("warning", text)
+    if names := some_names(cost.staying_services):
+        yield Effect("warning", f"The clients of {names} stay, because there is no other region.")
     if names := some_names(cost.moved_services):
         yield Effect(
             "warning",

@@ -86,6 +86,14 @@ def test_services_count_by_their_requests(new_cluster):
     assert idle["summary"] == "Less than 1 % of all clients move to dublin."
 
 
+def test_a_drain_names_the_services_that_have_no_other_region(new_cluster):
+    cluster = serve(new_cluster, {NEAREST: {}, API: {"regions": ["dublin"]}})
+    assert preview(cluster, target="virginia", action="drain")["staying_services"] == []
+    text = f"The clients of {API} stay, because there is no other region."
+    assert text in cluster.output("drain", "dublin", "--dry-run")
+    assert text in cluster.output("drain", "dublin")
+
+
 def test_the_command_prints_the_words_of_the_api(cluster):
     change(cluster, target="dublin", action="up", reason="a test", author="ada")
     answer = preview(cluster, target="dublin", action="drain")
