@@ -10,7 +10,6 @@ from gslb.config.compile.balancer import compile_routes
 from gslb.config.compile.identity_fields import identity_fields
 from gslb.config.compile.region_failover import region_pool, region_server
 from gslb.config.compile.region_names import authorities, direct_addresses
-from gslb.config.files.zone_names import hosts_matching
 from gslb.config.schema.cluster import FrontDoorSection
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection
@@ -110,25 +109,25 @@ def _identity_by_host(
     config: Config, regions: Mapping[str, Region], services: Mapping[str, Service]
 ) -> dict[str, set[str]]:
     """Return the identity fields of all routes that a host or a wildcard has in any region."""
+    compiled = {
+        region: compile_routes(balancer.routes, regions[region], services)
+        for region, balancer in config.balancers.items()
+        if any(one.sign_on for one in balancer.routes)
+    }
+    by_host = {region: RoutesByHost(routes) for region, routes in compiled.items()}
+    owners = {host: one for name, one in config.services.items() for host in (name, *one.aliases)}
+    named = {host for routes in compiled.values() for route in routes for host in route.hosts}
     fields = defaultdict[str, set[str]](set)
-    for name, section in config.services.items():
-        # These count even if no region has a balancer of gslb.
-        if section.http is not None and section.http.has_sign_on:
-            own = section.http.routes_for(name)
-            hosts = [one.match.hosts for one in own]
-            for named, names in zip(hosts, identity_fields(own, hosts), strict=True):
-                for host in (*named, *(section.aliases if name in named else ())):
-                    fields[host].update(names)
-    for region, balancer in config.balancers.items():
-        if not any(one.sign_on for one in balancer.routes):
+    for host in named.union(owners):
+        if not (owner := owners.get(closest(host, owners))):
             continue
-        routes = compile_routes(balancer.routes, regions[region], services)
-        by_host = RoutesByHost(routes)
-        served = {host for route in routes if route.identity_fields for host in route.hosts}
-        for name, section in config.services.items():
-            served.update((name, *section.aliases) if region in section.regions else ())
-        for host in served:
-            fields[host].update(*(routes[i].identity_fields for i in by_host.reachable(host)))
+        for region in compiled.keys() & owner.regions:
+            reachable = by_host[region].reachable(host)
+            fields[host].update(*(compiled[region][one].identity_fields for one in reachable))
+        # These count even if no region has a balancer of gslb.
+        if owner.http and owner.http.has_sign_on and compiled.keys().isdisjoint(owner.regions):
+            own = owner.http.routes_for(host)
+            fields[host].update(*identity_fields(own, [one.match.hosts for one in own]))
     return fields
 
 
@@ -228,10 +227,8 @@ def _routes(services: Iterable[Service], identity: Mapping[str, set[str]]) -> tu
     wildcards = []
     for host in dict.fromkeys((*owners, *sorted(identity))):
         if owner := closest(host, owners):
-            # A host below a wildcard may get the wildcard's routes, too.
-            patterns = hosts_matching(host) if host not in owners else (host,)
-            fields = {name for one in patterns for name in identity.get(one, ())}
-            route = Route(Forwarding.pool_of(owners[owner]), identity_fields=tuple(sorted(fields)))
+            fields = tuple(sorted(identity.get(host, ())))
+            route = Route(Forwarding.pool_of(owners[owner]), identity_fields=fields)
             if host[0] == "*":
                 wildcards.append(replace(route, hosts=(host,)))
             else:

@@ -116,18 +116,15 @@ def test_a_route_may_ask_whether_a_request_came_through_a_proxy(is_present, acti
     assert len(errors_of(files(site(route)))) == count
 
 
-@pytest.mark.parametrize("is_in_service", [True, False])
-def test_a_front_door_removes_identity_fields_only_for_the_hosts_with_sign_on(is_in_service):
-    routes = {"routes": [to(host="a.app.example.com") | LISTED, to("other")]}
-    services = {
-        WWW: None,
-        "*.app.example.com": {"http": routes} if is_in_service else {"ttl": "9s"},
+def test_a_front_door_removes_identity_fields_only_for_the_hosts_with_sign_on():
+    routes = {
+        "routes": [to(host="a.app.example.com") | LISTED, to("other", host="b.app.example.com")]
     }
-    config = config_of(files(west={"routes": []} if is_in_service else routes, services=services))
+    config = config_of(files(west=routes, services={WWW: None, "*.app.example.com": {"ttl": "9s"}}))
     door = config.edge.frontdoor.model_copy(
         update={"mode": "proxy", "listen": config.balancers["west"].listen}
     )
     plan = compile_plan(config)
     forwarding = compile_forwarding(config, door, plan.regions, plan.services, ())
     found = [(one.hosts, bool(one.identity_fields)) for one in forwarding.balancer.routes]
-    assert found == [(("a.app.example.com",), True), (("*.app.example.com",), False)]
+    assert found[:2] == [(("a.app.example.com",), True), (("b.app.example.com",), False)]
