@@ -33,7 +33,6 @@ EXCLUDED = {
         ("listen.may_bypass", "routes.may_bypass", "pools.virtual_hosts"),
         "only `gslb check` and the previews read it",
     ),
-    "routes.auth.forward.allow_anonymous": "it only omits a check, and nothing about a request",
     "pools.discover": "it only adds servers, and needs a resolver or Kubernetes",
     "pools.scaling": "it only adds and removes servers, and needs a driver",
 }

@@ -102,7 +102,7 @@ from gslb.http.http2.request_layout import write_request
 from gslb.http.own_responses import handed_back, is_own_error, restored_error
 from gslb.http.probe_token import check_signature, has_token
 from gslb.http.proxy_protocol import V2_BODY_BYTES_MAX, ProxyHeader
-from gslb.http.region_hop import verify
+from gslb.http.region_hop import has_via, verify
 from gslb.http.request import Request
 from gslb.http.request_head import (
     CHUNKED,
@@ -184,6 +184,7 @@ def read_request(data: bytes) -> None:
     request.query(b"q")
     PATHS.matching(request.path)
     verify(request.header(b"x-gslb-hop") or b"", head.method, head.host, head.target, b"secret", 1)
+    has_via(data, "eu", request.host)
     forwarded_certificate(head.specials, b"digest")
     peer = Peer(b"192.0.2.1", trusted=True)
     client_scheme(head.specials, peer)

@@ -286,6 +286,7 @@ def auth(draft: Draft, value: str) -> None:
     """The servers answer the subrequest with 200, and no visit counts it, since it has no `id`."""
     draft.add_pool("sso", proxy_protocol=None)
     sign_on = {"pool": "sso", "path": "/check", "headers": ["x-login"], "sign_in": "/app/login"}
+    sign_on["allow_anonymous"] = True  # these servers admit everybody
     password = {"file": draft.site.folder / "htpasswd"}
     draft.every_route["auth"] = "none"
     draft.routes["member"] = {"pool": "web", "auth": {"forward": sign_on}}
