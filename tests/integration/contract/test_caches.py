@@ -40,6 +40,12 @@ CONFIGURED = {
     "gslb.common.exposition._template",
     "gslb.common.linux._libc",
     "gslb.balancer.proxy.identity.removal_of",
+    "gslb.balancer.proxy.identity.unverifiable_fields",
+    "gslb.common.pattern_examples._automaton",
+    "gslb.common.pattern_examples._characters",
+    "gslb.common.pattern_examples.example",
+    "gslb.config.requests.path_index._shape",
+    "gslb.config.schema.match._client_condition",
     "gslb.balancer.proxy.auth.sign_on._line_pattern",
     "gslb.common.patterns.wildcard_matcher",
     "gslb.edge.dns.transfers.agreement._is_valid",  # the addresses of configured targets

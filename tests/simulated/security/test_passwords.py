@@ -36,7 +36,7 @@ def test_a_revision_adds_a_user_only_if_the_operator_names_it(new_cluster):
     apply(cluster, "--accept", "weaker-access")
 
     rollback = rollback_command(cluster, "--accept", "weaker-access")
-    assert "trust/user/eve\n" in cluster.output(*rollback, exit_code=1)
+    assert "--accept trust/user/eve,weaker-access\n" in cluster.output(*rollback, exit_code=1)
     cluster.output(*rollback, "--accept", "trust/user/eve")
 
 
