@@ -128,10 +128,9 @@ def test_a_visitor_logs_in_and_stays_logged_in(small, tmp_path):
         for wrong in ({"path": "/oauth2/sign_in"}, {"pool": "web"}):
             small.file("gslb.yaml").set("services", parse(SERVICE)["services"])
             small.file("gslb.yaml").update(forward, **wrong)
-            refused = small.gslb("reload", "--node", f"http://127.0.0.1:{small.ports['9471']}")
-            assert (
-                "--accept sign-on-open/eu-west/www.example.com" in refused.stdout + refused.stderr
-            )
+            node = f"http://127.0.0.1:{small.ports['9471']}"
+            refused = small.gslb("reload", "--node", node, "--accept", "weaker-access")
+            assert "sign-on-open/eu-west/www.example.com" in refused.stdout + refused.stderr
 
         sign_on["eu-west"].kill()
         sign_on["eu-west"].wait()
