@@ -77,8 +77,11 @@ def test_clients_with_and_without_certificates_through_a_renewal_and_a_restart(
     west = small.file("eu-west.yaml")
     west.add("balancer/pools/mqtt", broker)
     west.add("balancer/access_log", {"file": str(tmp_path / "access.log")})
-    for port, keys in ((public, tls), (private, tls | {"client_ca": ca})):
-        west.append("balancer/listen", {"address": f"127.0.0.1:{port}", "tcp": "mqtt", "tls": keys})
+    for port, keys in (
+        (public, {"tls": tls, "may_bypass": ["/*"]}),
+        (private, {"tls": tls | {"client_ca": ca}}),
+    ):
+        west.append("balancer/listen", {"address": f"127.0.0.1:{port}", "tcp": "mqtt", **keys})
     checked = small.gslb("check")
     assert checked.returncode == 0, checked.stderr
 

@@ -54,14 +54,14 @@ REMEDY = "correct its `pool` and `path`, or set `allow_anonymous: true` if this 
 Probe = Callable[[ProbeTarget], Awaitable[ProbeResult]]
 
 
-class Guard(NamedTuple):
+class _SignOn(NamedTuple):
     """An `auth.forward` for one host. A sign-on service may have other rules for each."""
 
     auth: ForwardAuth
     host: str
 
 
-class Question(NamedTuple):
+class _Question(NamedTuple):
     """A request that gets a guarded route. `shown` is its path with `*` for the random part."""
 
     route: Route
@@ -69,7 +69,7 @@ class Question(NamedTuple):
     shown: str
 
 
-def guards_of(plan: Plan) -> dict[Guard, Question]:
+def _sign_ons_of(plan: Plan) -> dict[_SignOn, _Question]:
     """Return the guards to check, each with a request for its widest route that has one.
 
     A narrower one, such as /public/*, may well be one that the sign-on service leaves open.
@@ -88,13 +88,13 @@ def guards_of(plan: Plan) -> dict[Guard, Question]:
 
     router = cache(lambda: Router(routes, routes))
     word = secrets.token_hex(8)
-    guards: dict[Guard, Question] = {}
+    guards: dict[_SignOn, _Question] = {}
     for route in sorted(routes, key=_narrowness):
         auth = route.access.auth
         if isinstance(auth, ForwardAuth) and not auth.allow_anonymous:
-            guard = Guard(auth, next(iter(route.hosts), any_host))
+            guard = _SignOn(auth, next(iter(route.hosts), any_host))
             if guard not in guards and (sample := _sample(router(), route, guard.host, word)):
-                guards[guard] = Question(route, sample, sample.path.replace(word, "*"))
+                guards[guard] = _Question(route, sample, sample.path.replace(word, "*"))
     return guards
 
 
@@ -137,8 +137,8 @@ class SignOnCheck:
         self, old: Plan, new: Plan, pools: Mapping[str, Pool]
     ) -> list[ConfigFinding]:
         """Return the new or changed guards that admit everybody. `pools` are those of `new`."""
-        known = guards_of(old)
-        guards = {guard: one for guard, one in guards_of(new).items() if guard not in known}
+        known = _sign_ons_of(old)
+        guards = {guard: one for guard, one in _sign_ons_of(new).items() if guard not in known}
         region = new.balancer.region if new.balancer else ""
         return [
             ConfigFinding.of(
@@ -152,13 +152,13 @@ class SignOnCheck:
         ]
 
     async def ask(
-        self, guards: Mapping[Guard, Question], pools: Mapping[str, Pool]
-    ) -> dict[Guard, str | None]:
+        self, guards: Mapping[_SignOn, _Question], pools: Mapping[str, Pool]
+    ) -> dict[_SignOn, str | None]:
         """Return what each guard has admitted, or None if it has refused.
 
         A guard whose sign-on service gave no verdict is left out.
         """
-        verdicts: dict[Guard, str | None] = {}
+        verdicts: dict[_SignOn, str | None] = {}
         pending = iter(guards.items())
 
         async def ask_next() -> None:
@@ -180,7 +180,7 @@ class SignOnCheck:
         return verdicts
 
     def _targets(
-        self, auth: ForwardAuth, question: Question, pools: Mapping[str, Pool]
+        self, auth: ForwardAuth, question: _Question, pools: Mapping[str, Pool]
     ) -> Iterator[ProbeTarget]:
         """Yield the subrequest for a few servers, first those that are up."""
         pool = pools[auth.pool]
@@ -211,9 +211,9 @@ class SignOnMonitor(Component):
         self._balancer_routes: object = None  # the source of `_guards`
         self._region = ""
         self._pools: Mapping[str, Pool] = {}
-        self._guards: dict[Guard, Question] = {}
-        self._due_at: dict[Guard, float] = {}  # those that haven't refused yet
-        self._admitted: dict[Guard, str] = {}
+        self._guards: dict[_SignOn, _Question] = {}
+        self._due_at: dict[_SignOn, float] = {}  # those that haven't refused yet
+        self._admitted: dict[_SignOn, str] = {}
 
     def configure(self, plan: Plan) -> None:
         if plan.balancer is None:
@@ -223,7 +223,7 @@ class SignOnMonitor(Component):
         if plan.balancer.routes is self._balancer_routes:
             return  # only servers have changed
         self._balancer_routes = plan.balancer.routes
-        old, self._guards = self._guards, guards_of(plan)
+        old, self._guards = self._guards, _sign_ons_of(plan)
         self._due_at = {
             guard: self._due_at.get(guard, 0.0)
             for guard in self._guards

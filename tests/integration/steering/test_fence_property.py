@@ -272,6 +272,7 @@ def check_region(random, cluster, proxy):
                 placement=INITIAL_PLACEMENT,
                 route=route,
                 as_received=message,
+                head=message,
                 connection=SimpleNamespace(peer=Peer(client.encode(), trusted=False)),
                 request=SimpleNamespace(is_check=False),
                 session=SimpleNamespace(away=random_session(random)),

@@ -16,6 +16,7 @@ def exchange(start, backend):
         server = await backend(reply=reply)
         west = {
             "listen": ["127.0.0.1:80"],
+            "trusted_proxies": [],
             "pools": {"web": {"servers": [f"127.0.0.1:{server.port}"]}},
         }
         http = site(to(path="/api") | {key: own}, **{key: of_service})
