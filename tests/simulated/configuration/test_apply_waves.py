@@ -120,6 +120,7 @@ def test_a_check_cannot_lose_its_route_before_the_edges_have_changed(new_cluster
 def test_a_joining_region_with_few_clients_must_not_deny_them(new_cluster, options):
     cluster = restartable(new_cluster)
     cluster.file("gslb.yaml").set(f"services/{NEAREST}/regions", ["dublin"])
+    edit_routes(cluster, {"may_bypass": ["/*"]}, "dublin")
     visit(cluster, Crowd("dublin", 6, from_s=0), Crowd("virginia", 2, from_s=0, networks=3))
     cluster.file("gslb.yaml").set(f"services/{NEAREST}/regions", ["dublin", "virginia"])
     edit_routes(cluster, {"allow": ["172.16.0.0/12"]}, "virginia")
