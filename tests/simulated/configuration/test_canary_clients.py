@@ -37,6 +37,8 @@ from tests.simulation.processes import clock
 from tests.simulation.trace import NEAREST
 
 DENY = {"allow": ["172.16.0.0/12"]}
+# Regions may differ in `deny`, while an `allow` in only one of them is an error.
+BAN = {"deny": ["0.0.0.0/1", "128.0.0.0/3", "192.0.0.0/2"]}
 FINDING = f"more-errors/{NEAREST}"
 FOR_ALL_PATHS = f"'{FINDING}/*'"
 WRONG_URLS = {"dublin": "http://192.0.2.1:81", "virginia": "http://192.0.2.2:81"}
@@ -66,7 +68,7 @@ def test_a_new_access_rule_is_undone_and_can_then_be_confirmed(new_cluster):
     result = apply(cluster, exit_code=1)
     assert sorted(users_of(cluster, result)) == ["dublin-a", "edge-1"]
     assert result["summary"].startswith("Failed on dublin/a. All nodes use the files on the hosts")
-    assert result["summary"].endswith(f"--accept {FOR_ALL_PATHS}")
+    assert f"--accept {FOR_ALL_PATHS}\nThe undo has reopened " in result["summary"]
     assert versions(cluster) == first
     detail = result["nodes"]["dublin/a"]["detail"]
     assert f"{NEAREST}: with the new guard of /*, 100% of the requests from " in detail
@@ -81,7 +83,7 @@ def test_a_new_access_rule_is_undone_and_can_then_be_confirmed(new_cluster):
 
     apply(cluster, "--accept", FINDING, exit_code=0)
     assert [cluster.get(region).status for region in ("dublin", "virginia")] == [403, 403]
-    cluster.output(*rollback_command(cluster))
+    cluster.output(*rollback_command(cluster, "--accept", "weaker-access"))
     assert [cluster.get(region).status for region in ("dublin", "virginia")] == [200, 200]
 
 
@@ -154,7 +156,7 @@ def test_a_wrong_access_rule_is_found_with_two_client_networks(new_cluster, rest
     cluster = prepare(new_cluster)
     cluster.nodes["dublin-a"].restarts_in_place = True
     visit(cluster, replace(DUBLIN, networks=2))
-    edit_routes(cluster, DENY, "dublin")
+    edit_routes(cluster, BAN, "dublin")
     if restarts:
         cluster.file("dublin.yaml").append("balancer/listen", "0.0.0.0:81")
     for _ in range(2):
@@ -209,7 +211,7 @@ def test_a_correction_after_a_refusal_is_watched_like_any_change(new_cluster, si
     cluster.file("virginia.yaml").set("balancer/pools/web/servers/0/host", address("redis"))
     assert apply(cluster, exit_code=1)["findings"][0]["name"] == "no-servers/virginia/web"
     cluster.file("virginia.yaml").set("balancer/pools/web/servers", servers)
-    edit_routes(cluster, DENY, "virginia")
+    edit_routes(cluster, BAN, "virginia")
     assert apply(cluster, exit_code=1)["nodes"]["virginia/a"]["state"] == "failed"
     assert cluster.get("virginia").status == 200
 
@@ -231,7 +233,7 @@ def test_a_trial_goes_on_after_a_restart_in_place(new_cluster):
     cluster = prepare(new_cluster)
     cluster.nodes["dublin-a"].restarts_in_place = True
     visit(cluster, DUBLIN)
-    edit_routes(cluster, DENY, "dublin")
+    edit_routes(cluster, BAN, "dublin")
     cluster.file("dublin.yaml").append("balancer/listen", "0.0.0.0:81")
     result = apply(cluster, exit_code=1)
     assert "were refused with a 4xx status" in result["nodes"]["dublin/a"]["detail"]
@@ -340,10 +342,10 @@ def join_virginia(new_cluster, crowd, **service):
 @pytest.mark.parametrize("networks", [2, 60])
 def test_a_joining_region_is_compared_with_the_others_after_the_first_edge(new_cluster, networks):
     cluster = join_virginia(new_cluster, replace(VIRGINIA, networks=networks))
-    edit_routes(cluster, DENY, "virginia")
+    edit_routes(cluster, BAN, "virginia")
     result = apply(cluster, "--accept", "clients-move", exit_code=1)
     assert result["nodes"]["virginia/a"]["detail"].endswith("in its other regions")
-    assert result["summary"].endswith(f"{FINDING}/*'")
+    assert f"{FINDING}/*'\n" in result["summary"]
     assert "edge-2" not in users_of(cluster, result)
 
 
