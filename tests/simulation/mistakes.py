@@ -183,7 +183,7 @@ class MistakeScenario:
 
 # Mistakes that are confirmed, by their entry in docs/howto/apply.md. Random scenarios avoid them.
 UNDETECTED = {
-    "A wrong route or access rule in an idle region": MistakeScenario("route-allow", idle="dublin"),
+    "A wrong route or access rule in an idle region": MistakeScenario("deny", idle="dublin"),
     "Errors for fewer than five client networks": MistakeScenario("rewrite", networks=4),
     "Errors on a rarely used path": MistakeScenario("rare-path"),
     "An access rule that refuses a few clients": MistakeScenario("few-clients", networks=60),
