@@ -7,13 +7,15 @@ because all expire after the same time. Such a report is signed, but may be a re
 
 import contextlib
 from collections.abc import Collection
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from gslb.common.report_fields import ReportField
 from gslb.store.encoding import Rejected, ValueKey, claimed_order, decode_value
-from gslb.store.redis import RoundReply
 from gslb.store.senders import WATCHER
 from gslb.store.signatures import Signer
+
+if TYPE_CHECKING:  # a node without Redis doesn't load its client
+    from gslb.store.redis import RoundReply
 
 
 class LeftValues:
