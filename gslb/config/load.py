@@ -12,11 +12,13 @@ from pathlib import Path
 
 from pydantic import ValidationError
 
+from gslb.config.compile.plan import compile_plan
 from gslb.config.files.diagnostics import remove_invalid, report
 from gslb.config.files.source import KeyChecks, Source
 from gslb.config.files.texts import MAIN_FILE, NAME_FOLDER, ConfigTexts
 from gslb.config.files.yaml_reader import FILE_BYTES_MAX, Document, read
 from gslb.config.files.zone_cache import ZoneCache
+from gslb.config.requests.table import route_tables
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import RegionFile
@@ -168,8 +170,10 @@ def load(
         check_subdivisions(main.document, config)
         if not any(one.problems for one in documents):
             check_headers(main, regions, config)
-            check_boundary(regions, config)
-            check_guards(main, regions, config)
+            plan = compile_plan(config)
+            tables = route_tables(config, plan)
+            check_boundary(regions, config, plan, tables)
+            check_guards(main, regions, config, tables)
     problems = [problem for document in documents for problem in document.problems]
     tolerated = [problem for document in documents for problem in document.tolerated]
     if strict:

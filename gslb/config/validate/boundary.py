@@ -9,26 +9,28 @@ from urllib.parse import urlsplit
 from gslb.balancer.routing.foreign_hosts import ForeignTable, foreign_host
 from gslb.balancer.routing.router import RoutesByHost
 from gslb.config.compile.foreign_services import foreign_tables
-from gslb.config.compile.plan import compile_plan
 from gslb.config.files.source import Source
-from gslb.config.requests.table import RouteTable, route_tables
+from gslb.config.requests.table import RouteTable
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import RegionFile
-from gslb.model import UNIX, host_of
+from gslb.model import UNIX, Plan, host_of
 from gslb.model.units import port_of, split_host_port
 
 _RegionsByAddress = Mapping[tuple[str, int], Sequence[str]]
 
 
-def check_boundary(regions: Sequence[Source[RegionFile]], config: Config) -> None:
+def check_boundary(
+    regions: Sequence[Source[RegionFile]],
+    config: Config,
+    plan: Plan,
+    routes: Mapping[str, RouteTable],
+) -> None:
     """Report such routes and pools in all regions."""
     balancers = config.balancers.keys()
     if not any(balancers - service.regions for service in config.services.values()):
         return
-    plan = compile_plan(config)
     tables = foreign_tables(config, (plan.regions[name] for name in balancers), plan.services)
     addresses = _balancer_addresses(config)
-    routes = route_tables(config, plan)
     for source in regions:
         if source.region in balancers:
             _check_routes(source, config, tables[source.region])

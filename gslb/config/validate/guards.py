@@ -11,13 +11,12 @@ from pathlib import PurePath
 from typing import NamedTuple
 
 from gslb.common.text import some_names
-from gslb.config.compile.plan import compile_plan
 from gslb.config.files.source import Source, all_route_lists
 from gslb.config.files.yaml_reader import Document
 from gslb.config.requests.outcome import Demands, Kind
 from gslb.config.requests.path_index import TOO_MANY_PATTERNS, TooManyPatterns
 from gslb.config.requests.servers import ways_in_regions
-from gslb.config.requests.table import RouteTable, route_tables
+from gslb.config.requests.table import RouteTable
 from gslb.config.requests.ways_around import Way, guard_kinds, lacking, region_ways
 from gslb.config.requests.wording import describe_kinds
 from gslb.config.schema.cluster import ClusterFile
@@ -38,10 +37,12 @@ def all_ways(config: Config, tables: Mapping[str, RouteTable]) -> Iterator[Way]:
 
 
 def check_guards(
-    main: Source[ClusterFile], regions: Sequence[Source[RegionFile]], config: Config
+    main: Source[ClusterFile],
+    regions: Sequence[Source[RegionFile]],
+    config: Config,
+    tables: Mapping[str, RouteTable],
 ) -> None:
     """Report the ways around guards, and the balancers that may lack those of their services."""
-    tables = route_tables(config, compile_plan(config))
     places = _Places(main, regions)
     by_place: dict[tuple[str, KeyPath], tuple[Document, list[Way]]] = {}
     try:
