@@ -1,0 +1,1 @@
+"""Manual failback: when a region is held, and what a hold does."""
