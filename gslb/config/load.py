@@ -44,6 +44,7 @@ from gslb.config.validate.secrets import check_secrets
 from gslb.config.validate.services import check_region_names
 from gslb.config.validate.trust import check_trust
 from gslb.config.validate.urls import check_urls
+from gslb.config.validate.witnesses import check_witnesses
 from gslb.config.yaml_tree import YamlMapping
 from gslb.errors import ConfigError, ConfigProblem
 from gslb.model.keys import Section
@@ -146,6 +147,8 @@ def load(
     check_error_pages(main, regions)
     if main.model is not None:
         check_secrets(main.document, main.model)
+    if config is not None:
+        check_witnesses(main.document, config, environment)
     documents = [main.document, *(source.document for source in regions)]
     if keys is not None and keys.files:
         check_keys(main, regions, keys, config)

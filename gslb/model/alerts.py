@@ -13,7 +13,7 @@ KnownRuleName = Literal[
     "address_down", "health_uncertain", "override_stale", "servers_down", "check_redirected",
     "standby_down", "discovery_failing", "discovery_rotating", "load_reports_missing",
     "node_unreachable", "node_missing", "name_server_unreachable", "node_differs",
-    "resource_shortage", "host_overloaded",
+    "witness_failing", "resource_shortage", "host_overloaded",
     "edge_overloaded", "redirect_loop", "host_refused", "stream_buffered", "streams_blocking",
     "streams_refused", "mass_failure", "target_unresolved", "dnssec_failed", "store_unreachable",
     "store_distant", "invalid_signature", "clock_skew", "error_rate", "latency", "pool_overloaded",

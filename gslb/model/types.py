@@ -41,6 +41,7 @@ from gslb.model.units import (
 PORT_MAX = 65_535
 KEYS_MAX = 4
 CLUSTER_KEY_MIN = 32  # characters
+CLUSTER_KEY_VARIABLE = "GSLB_CLUSTER_KEY"  # has the key if the configuration has none
 TSIG_SECRET_MIN = 16  # bytes
 WORKERS_MAX = 64
 NAME_MAX = 63

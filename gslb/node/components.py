@@ -35,6 +35,7 @@ from gslb.control.dns.dnssec.keys import DnssecKeys
 from gslb.control.dns.dnssec.signing import ZoneSigning
 from gslb.control.dns.floods.component import FloodControl
 from gslb.control.dns.zones.component import UpdateControl
+from gslb.control.failback.witnesses import Witnesses
 from gslb.control.health.breakers import BreakerControl
 from gslb.control.health.capacity import CapacityMonitor
 from gslb.control.health.forwarded_hosts import ForwardedHostMonitor
@@ -291,6 +292,7 @@ class Components:
         """Return the components that only edges have, or only region nodes."""
         if self._discovery is None or self._registry is None or self._scaler is None:
             return [
+                self.witnesses,
                 ClientMoves(self.plans, self._publisher),
                 self.plans.recent,
                 FloodControl(self._context, self._publisher),
@@ -388,6 +390,9 @@ class Components:
             members,
             evaluate,
             failing_checks=lambda: self.regions.failing() | self.servers.health.failing(),
+        )
+        self.witnesses = Witnesses(
+            context, plans, publisher, self.store.signer, self.overrides, evaluate
         )
         self.failback = FailbackMonitor(
             context,

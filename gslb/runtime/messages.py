@@ -16,6 +16,7 @@ from gslb.common.tasks import TaskFailures
 from gslb.edge.dns.floods.networks import Network
 from gslb.edge.dns.floods.report import SourceReport
 from gslb.edge.dns.updates.message import UpdateMessage
+from gslb.edge.dns.witness_queries import WitnessQuery
 from gslb.health.check import ProbeResult
 from gslb.health.drill_counts import DrillCounts, DrillGroup
 from gslb.health.load_report import LoadReport
@@ -248,6 +249,23 @@ class DnsUpdateAnswer(Message):
     mac: bytes
     result: int
     reason: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class WitnessRequest(Message):
+    """An edge's query through a witness, which the worker has verified with `key`."""
+
+    id: int
+    query: WitnessQuery
+    key: bytes = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class WitnessAnswer(Message):
+    """The data of the TXT record for the WitnessRequest with this id."""
+
+    id: int
+    data: bytes
 
 
 @dataclass(frozen=True, slots=True)

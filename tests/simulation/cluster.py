@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import json
 import logging
+import re
 import shutil
 import traceback
 from collections.abc import Callable, Iterator
@@ -27,6 +28,7 @@ from gslb.control.dns.dnssec import signing
 from gslb.control.plans import prefix_table_builder
 from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.model.identifiers import NodeId
+from gslb.model.types import CLUSTER_KEY_VARIABLE
 from gslb.runtime import sockets
 from gslb.tools.demo.clients import HttpReply, NoAnswer, get, query_dns
 from tests.simulation import disks
@@ -56,6 +58,7 @@ from tests.simulation.trace import (
     ReachedLimit,
     Trace,
 )
+from tests.simulation.witness import WITNESS, WITNESS_ADDRESS, Witness
 from tests.support.config.config_file import ConfigFile
 
 CLIENTS = "clients"  # the host on which the test itself runs
@@ -63,6 +66,7 @@ RECEIVER = "webhook"
 ADMIN_PORTS = {"edge": 9470, "region": 9471}  # on the loopback of each node's host
 POLL_S = 0.25
 READY_S = 30.0
+_MANUAL_FAILBACK = re.compile(r"""failback"?: "?manual""")
 
 
 def prepare() -> None:
@@ -137,7 +141,22 @@ class Cluster:
 
     def file(self, name: str) -> ConfigFile:
         """Return a file of the operator's copy of the configuration, such as "dublin.yaml"."""
-        return ConfigFile(self._config_directory / name)
+        return _WatchedFile(self._config_directory / name, self._add_witness_if_needed)
+
+    def _add_witness_if_needed(self, text: str) -> None:
+        """Add the witness with the first manual failback. A test can remove the key afterwards."""
+        if WITNESS not in self.programs and _MANUAL_FAILBACK.search(text):
+            self.add_witness()
+
+    def add_witness(self) -> Witness:
+        """Add a resolver outside all sites, and list it unless `probe.witnesses` is set."""
+        name_servers = [address(edge) for edge in self.topology.edges]
+        witness = self.add(WITNESS, partial(Witness, name_servers=name_servers), WITNESS_ADDRESS)
+        file = self.file("gslb.yaml")
+        file.update("", probe={"witnesses": [WITNESS_ADDRESS]} | file.get().get("probe", {}))
+        if any(node.is_started for node in self.nodes.values()):
+            self.start(WITNESS)
+        return witness
 
     def deploy(self, *names: str) -> None:
         """Copy the operator's configuration to these nodes, or to all. They don't reload yet."""
@@ -329,7 +348,10 @@ class Cluster:
         """Run a command of gslb on the host of a node, with that host's configuration."""
         with self.on(on) as node:
             self.log(f"on {node.host.name}: gslb {' '.join(arguments)}")
-            environment = node.environment | {"GSLB_CONFIG": str(node.config_directory)}
+            environment = node.environment | {
+                "GSLB_CONFIG": str(node.config_directory),
+                CLUSTER_KEY_VARIABLE: node.cluster_key,
+            }
             return CliRunner().invoke(cli, arguments, env=environment, catch_exceptions=False)
 
     def output(self, *arguments: str, on: str = "edge-1", exit_code: int = 0) -> str:
@@ -397,6 +419,18 @@ class Cluster:
         """Send a request to a host, or to the first node of a region."""
         host = self.topology.expand(name)[0]
         return get(f"http://{address(host)}{path}", **{"host": NEAREST} | options)
+
+
+class _WatchedFile(ConfigFile):
+    """Passes its new text to `on_change`."""
+
+    def __init__(self, path: Path, on_change: Callable[[str], None]) -> None:
+        super().__init__(path)
+        self._on_change = on_change
+
+    def _replace_file(self, text: str) -> None:
+        super()._replace_file(text)
+        self._on_change(text)
 
 
 class _TraceHandler(logging.Handler):

@@ -24,6 +24,7 @@ from gslb.control.status.cluster_view import cluster_view
 from gslb.http.own_responses import READY_PATH
 from gslb.model import Leadership
 from gslb.model.identifiers import NodeId
+from gslb.model.types import CLUSTER_KEY_VARIABLE
 from gslb.node.control import Control
 from gslb.node.start import open_node
 from gslb.node.supervisor.single_process import serve
@@ -133,6 +134,7 @@ class Node(Program):
             environment=self.environment,
             zones=ZoneCache(self.state_directory),
         )
+        self.environment[CLUSTER_KEY_VARIABLE] = self.cluster_key  # witnesses need a key
         self._stop = asyncio.Event()
         with options.activate():
             self._context = open_node(options, Inherited())

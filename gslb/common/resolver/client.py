@@ -91,7 +91,7 @@ async def lookup(
         for host, port in resolvers:
             try:
                 async with asyncio.timeout(TRY_S):
-                    return await _query(host, port, name, kind, over_tcp=over_tcp)
+                    return await ask_once(host, port, name, kind, over_tcp=over_tcp)
             except TimeoutError:
                 errors[f"{host}:{port}"] = f"no answer within {TRY_S:g} s"
             except (UnusableReply, OSError, asyncio.IncompleteReadError) as error:
@@ -102,17 +102,22 @@ async def lookup(
     )
 
 
-async def _query(host: str, port: int, name: str, kind: str, *, over_tcp: bool) -> DnsReply:
-    """Query one resolver, and again over TCP if its reply over UDP is truncated."""
+async def ask_once(
+    host: str, port: int, name: str, kind: str, *, over_tcp: bool = False, is_recursive: bool = True
+) -> DnsReply:
+    """Query one resolver, and again over TCP if its reply over UDP is truncated.
+
+    There is no timeout. Raises `UnusableReply`, `OSError` or `EOFError`.
+    """
     query_id = secrets.randbelow(65_536)
     send = _query_over_tcp if over_tcp else _query_over_udp
-    data = await send(host, port, encode_query(name, kind, query_id))
+    data = await send(host, port, encode_query(name, kind, query_id, is_recursive=is_recursive))
     reply = parse_reply(data, name, kind, query_id)
     if not reply.truncated:
         return replace(reply, name=name, resolver=(host, port), is_over_tcp=over_tcp)
     if over_tcp:
         raise UnusableReply("it is truncated over TCP, too")
-    return await _query(host, port, name, kind, over_tcp=True)
+    return await ask_once(host, port, name, kind, over_tcp=True, is_recursive=is_recursive)
 
 
 async def _query_over_udp(host: str, port: int, message: bytes) -> bytes:

@@ -39,7 +39,7 @@ class DnsReply:
     Attributes:
         glue: The addresses of the targets, if the reply included them.
         aliases: The names that CNAMEs pointed to, in order.
-        texts: The first string of each TXT record.
+        texts: The joined strings of each TXT record.
         records: The data of the DS or DNSKEY records.
         signers: The key tags of the signatures of the records. They aren't verified.
         nameservers: The targets of the NS records, in an answer or a referral.
@@ -67,10 +67,11 @@ class UnusableReply(ValueError):
     """A reply is malformed, answers another query, or reports a failure of the resolver."""
 
 
-def encode_query(name: str, kind: str, number: int) -> bytes:
+def encode_query(name: str, kind: str, number: int, *, is_recursive: bool = True) -> bytes:
     """Encode a query for ``name`` with the ID ``number``."""
     query = DNSRecord.question(name, kind)
     query.header.id = number
+    query.header.rd = is_recursive
     query.add_ar(EDNS0(flags="do" if kind in SIGNED_TYPES else "", udp_len=PAYLOAD_BYTES))
     return bytes(query.pack())
 
@@ -115,7 +116,7 @@ def _build_reply(message: DNSRecord, name: str, kind: str) -> DnsReply:
         glue=_glue(message.ar),
         ttl_s=min(ttls) if matching else _negative_ttl(message.auth),
         aliases=tuple(owners[1:]),
-        texts=tuple(txt.data[0].decode("latin-1") for txt in data) if kind == "TXT" else (),
+        texts=tuple(b"".join(txt.data).decode("latin-1") for txt in data) if kind == "TXT" else (),
         records=frozenset(key.data for key in data) if kind in {"DS", "DNSKEY"} else frozenset(),
         signers=frozenset(sig.key_tag for sig in signatures if sig.covered == message.q.qtype),
         nameservers=_nameservers(message, name) if kind == "NS" else frozenset(),

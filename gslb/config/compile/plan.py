@@ -20,6 +20,7 @@ from gslb.config.compile.forwarding import (
 )
 from gslb.config.compile.region_names import region_names
 from gslb.config.compile.shared_hosts import own_host
+from gslb.config.compile.witness_zones import compile_witness_zone
 from gslb.config.files.zone_names import absolute, by_zone, mailbox, nameservers
 from gslb.config.schema.cluster import ClusterFile, EdgeSection, ZoneSection
 from gslb.config.schema.config import Config
@@ -27,6 +28,7 @@ from gslb.config.schema.region import BalancerSection, RegionFile, by_family
 from gslb.config.schema.services import SecondarySection, ServiceSection, UpdateKeySection
 from gslb.edge.dns.records import read_soa, type_number
 from gslb.edge.dns.wire import SOA
+from gslb.edge.dns.witness_queries import witness_keys
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import ZoneImage
 from gslb.errors import UnknownName
@@ -199,6 +201,8 @@ def compile_plan(
         access_log=served.access_log,
         query_log=node.dns.query_log if region is None else None,
         dns_rate_limit_bytes=node.dns.rate_limit if region is None else 0,
+        witness_zone=compile_witness_zone(config, edge),
+        witness_keys=witness_keys(config.cluster, config.secrets.cluster) if edge else (),
         balancer=balancer,
         forwarding=forwarding,
     )

@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from ipaddress import ip_address
 
+from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
 from gslb.model.listeners import Listener
 from gslb.model.regions import UNKNOWN_HOST, OwnHost, family_of, is_private
@@ -82,9 +83,14 @@ def _addresses(config: Config) -> Iterator[tuple[str, str]]:
     for name, edge in config.edges.items():
         for listen in edge.dns.listen:
             yield name, split_host_port(listen)[0]
-    for zone in config.zones.values():
+    yield from name_server_addresses(config)
+
+
+def name_server_addresses(cluster: ClusterFile) -> Iterator[tuple[str, str]]:
+    """Yield each address of a name server, with the edge after which that server may be named."""
+    for zone in cluster.zones.values():
         for name_server, addresses in zone.nameservers.items():
             label = name_server.partition(".")[0]
-            name = label if label in config.edges else _NUMBERED_NAME_SERVER.sub(r"edge-\1", label)
+            name = label if label in cluster.edges else _NUMBERED_NAME_SERVER.sub(r"edge-\1", label)
             for address in addresses:
                 yield name, address

@@ -335,6 +335,11 @@ class RulesSection(Section):
         "a name server doesn't answer most of the nodes that query it. It pages if at most one is left",
         RuleTraits(elsewhere="same_site", is_timeout=True, blocks_drills=True),
     )
+    witness_failing: AlertRule = _row(
+        AlertRule(for_s=300.0),
+        "a resolver in `probe.witnesses` doesn't answer, or can't reach an edge",
+        RuleTraits(is_timeout=True),
+    )
     node_differs: AlertRule = _row(
         AlertRule(for_s=600.0),
         "a node's settings, keys, password files, GeoIP data or version differ for longer than "

@@ -129,6 +129,11 @@ class DnsSection(Section):
         description="where DNS queries are answered, over UDP and TCP; `0.0.0.0:53` and "
         "`[::]:53` are all addresses, also those that the machine gets later",
     )
+    public_addresses: Annotated[tuple[Address, ...], MaxLen(NAMESERVER_ADDRESSES_MAX)] = Field(
+        (),
+        description="where witnesses reach this edge alone, on port 53; default: the addresses of "
+        "its name server, or those in `listen`: see docs/reference/witnesses.md",
+    )
     rate_limit: Annotated[
         Size,
         SizeRange("1KiB", "1GiB"),

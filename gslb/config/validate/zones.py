@@ -11,6 +11,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from gslb import __version__
+from gslb.config.compile.witness_zones import WITNESS_TTL_S, edge_addresses, witness_origins
 from gslb.config.files.source import Source
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.files.yaml_reader import Document
@@ -47,6 +48,8 @@ EXAMPLES = {
 }
 TEXT_REMEDY = 'write the value without quotes, and \\" for a quote in it; or quote each string'
 
+Delegation = tuple[str, Mapping[str, tuple[str, ...]], int]  # see `ZoneBuilder.delegate`
+
 
 def check_zones(
     main: Source[ClusterFile],
@@ -82,10 +85,10 @@ def check_zones(
             remedy = partial(suggest, name, origins, advice)
             document.add(document.line(*path), message, remedy, path)
 
-    children = _children_to_delegate(cluster.zones)
+    children = _children_to_delegate(cluster)
     checks = {
         origin: ZoneCheck(
-            document, origin, zone, steered.get(origin, ()), children.get(origin, {}), texts
+            document, origin, zone, steered.get(origin, ()), children.get(origin, []), texts
         )
         for origin, zone in cluster.zones.items()
     }
@@ -95,17 +98,28 @@ def check_zones(
     return images, tuple(note for check in checks.values() for note in check.notes)
 
 
-def _children_to_delegate(zones: Mapping[str, ZoneSection]) -> dict[str, dict[str, ZoneSection]]:
-    """Return, for each zone, our zones directly below it.
+def _children_to_delegate(cluster: ClusterFile) -> dict[str, list[Delegation]]:
+    """Return, for each zone, our zones directly below it, including those for the witnesses.
 
     An edge answers for these itself. But without a delegation, the parent zone would deny that they
     exist: in its NSEC records, in the answer to a DS query, and at its secondaries.
     """
-    children: dict[str, dict[str, ZoneSection]] = {}
-    for origin, zone in sorted(zones.items()):
-        parent = parent_of(origin, zones)
+    delegations: list[Delegation] = [
+        (origin, _encodable_nameservers(zone, origin), int(zone.ttl))
+        for origin, zone in sorted(cluster.zones.items())
+    ]
+    if origins := witness_origins(cluster):
+        addresses = edge_addresses(cluster)
+        delegations += [
+            (origin, {origin: addresses[edge]}, WITNESS_TTL_S)
+            for edge, origin in sorted(origins.items())
+            if len(origin) <= HOST_NAME_MAX
+        ]
+    children: dict[str, list[Delegation]] = {}
+    for delegation in delegations:
+        parent = parent_of(delegation[0], cluster.zones)
         if parent is not None:
-            children.setdefault(parent, {})[origin] = zone
+            children.setdefault(parent, []).append(delegation)
     return children
 
 
@@ -171,7 +185,7 @@ class ZoneCheck:
         origin: The zone's name.
         zone: Its section.
         steered: The names of the services in this zone.
-        children: The zones that it delegates, by name.
+        delegations: The zones that it delegates.
         texts: Reads its master file.
     """
 
@@ -181,7 +195,7 @@ class ZoneCheck:
         origin: str,
         zone: ZoneSection,
         steered: Iterable[str],
-        children: Mapping[str, ZoneSection],
+        delegations: list[Delegation],
         texts: ConfigTexts,
     ) -> None:
         self._document = document
@@ -190,10 +204,7 @@ class ZoneCheck:
         self._steered = frozenset(steered)
         self._texts = texts
         self._nameservers = _encodable_nameservers(zone, origin)
-        self._delegations = [
-            (name, _encodable_nameservers(child, name), int(child.ttl))
-            for name, child in children.items()
-        ]
+        self._delegations = delegations
         self._path = path_of(document, "zones", origin)
         self._earlier_problems = len(document.problems)
         self.notes: list[str] = []

@@ -305,6 +305,14 @@ class OverrideControl(Component):
 
     # Reports between nodes
 
+    def merge(self, overrides: Iterable[Override], ahead_ms: int) -> None:
+        """Merge what an edge has answered through a witness. Its clock is `ahead_ms` ahead of ours."""
+        now_ms = self._context.now_ms()
+        if self.overrides.merge_entries(overrides, now_ms, now_ms + ahead_ms):
+            log.info("new overrides through a witness: %d are active", len(self.active()))
+            self._save()
+            self._evaluate()
+
     def _merge(self, member: Member) -> None:
         """Merge the overrides of another node, and apply any that are new."""
         before = dict(self.overrides.entries)

@@ -24,7 +24,7 @@ from collections.abc import Set as AbstractSet
 
 from gslb.common.telemetry import Cells, Counters
 from gslb.edge.dns import edns
-from gslb.edge.dns.answers import fit, header, variant_of
+from gslb.edge.dns.answers import Response, fit, header, pieces, variant_of
 from gslb.edge.dns.counters import QueryCounters
 from gslb.edge.dns.edns import (
     NO_OPTIONS,
@@ -39,6 +39,7 @@ from gslb.edge.dns.lookups import Answer, Found, Lookups
 from gslb.edge.dns.query_cache import NET_24, Entry, QueryCache, QueryShape, StaticAnswer
 from gslb.edge.dns.steered_answers import CachedAnswer, Proofs, SteeredAnswers, SteeredName
 from gslb.edge.dns.wire import (
+    AA,
     AXFR,
     CLASS_IN,
     FORMERR,
@@ -48,13 +49,16 @@ from gslb.edge.dns.wire import (
     NOTIMP,
     OPCODE_MASK,
     TC,
+    TXT,
     Query,
+    RRset,
     error_response,
     is_update,
     options_of_bare_opt,
     parse_query,
     question_end,
 )
+from gslb.edge.dns.witness_queries import WitnessQuery, read_witness_name
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zones import Zones
 from gslb.errors import WireError
@@ -66,7 +70,8 @@ NODE_ID_BYTES_MAX = 64
 TCP_BYTES_MAX = 65_535
 # A longer query gets FORMERR without being parsed.
 QUERY_BYTES_MAX = {"udp": 512, "tcp": 4096}
-# Returned for packets that have to be relayed: dynamic updates, signed queries and zone transfers.
+# Returned for packets that have to be relayed: dynamic updates, signed queries, zone transfers, and
+# the queries of edges through a witness.
 FOR_CONTROL = b""
 
 # The code and length of a cookie option, without and with a server cookie.
@@ -142,7 +147,10 @@ class Responder:
         self._zones.set_claims(world.status.claims)
 
     def _load_plan(self, plan: Plan) -> None:
-        self._zones = Zones(plan.zones.values(), plan.services.values())
+        own = plan.witness_zone
+        self._zones = Zones([*plan.zones.values(), *filter(None, [own])], plan.services.values())
+        self._witness_origin = wire_name(own.origin) if own else b""
+        self._witness_keys = plan.witness_keys if own else ()
         # The cached names that aren't claimed, but may lead to one that is, by CNAME or ALIAS.
         self._depend_on_claims: set[bytes] = set()
         self.takes_updates = any(zone.updates for zone in plan.zones.values())
@@ -466,7 +474,11 @@ class Responder:
 
         if self._steered_answers.is_full:
             self._reset_caches(self._world, self._steered_answers.locator)
-        elif shape is not None and end < _NAME_END_MAX:
+        elif (
+            shape is not None
+            and end < _NAME_END_MAX
+            and not (shape.type == TXT and self._read_witness_name(wire[12 : end + 1].lower()))
+        ):
             try:
                 return self._respond_by_shape(shape, wire, end, source, transport, now)
             except WireError:
@@ -486,6 +498,8 @@ class Responder:
         except WireError as error:
             counters.answered(error.rcode)
             return _refuse(wire, query, error.rcode)
+        if query.type == TXT and self._witness_query_in(query):
+            return FOR_CONTROL
 
         shape = self._cache.shape_of(wire, query, parsed)
         options = parsed[2:] if parsed is not None else NO_OPTIONS
@@ -571,6 +585,40 @@ class Responder:
             head = header(flags | TC if truncated else flags, parts, shape.variant)
             tail = b"".join(part for _, _, part in parts)
         return b"".join((wire[:2], head, wire[HEADER_BYTES:question_end], tail, opt))
+
+    # Queries through a witness
+
+    def witness_query(self, wire: bytes) -> tuple[WitnessQuery, bytes] | None:
+        """Return the query of an edge and its key, if that is why a packet is FOR_CONTROL."""
+        try:
+            return self._witness_query_in(parse_query(wire))
+        except WireError:
+            return None
+
+    def _witness_query_in(self, query: Query) -> tuple[WitnessQuery, bytes] | None:
+        is_plain = query.type == TXT and query.cls == CLASS_IN and not query.signature
+        return self._read_witness_name(query.name) if is_plain else None
+
+    def _read_witness_name(self, name: bytes) -> tuple[WitnessQuery, bytes] | None:
+        return read_witness_name(name, self._witness_origin, self._witness_keys)
+
+    def answer_witness(self, wire: bytes, source: str, transport: str, data: bytes) -> bytes:
+        """Answer a `witness_query` with a TXT record of `data`, or without records if it is empty."""
+        query = parse_query(wire)
+        parsed = parse_opt(query)
+        name = query.name
+        if data:
+            strings = (data[start : start + 255] for start in range(0, len(data), 255))
+            text = b"".join(_BYTE[len(string)] + string for string in strings)
+            response = Response(answer=[RRset(name, TXT, 0, (text,))])
+            found: Found = AA, None, CachedAnswer(response, pieces(response, name)), None, False
+        else:
+            found = self._lookups.find(name, TXT, CLASS_IN, dnssec=False)
+        shape = QueryShape(query, parsed)
+        options = parsed[2:] if parsed is not None else NO_OPTIONS
+        return self._build_response(wire, shape, name, options, found, source, transport, 0.0)
+
+    # Details of the slow path
 
     def _track_claims(self, name: bytes, steered: SteeredName) -> None:
         if steered.service.takes_claims and name not in self._zones.claims:

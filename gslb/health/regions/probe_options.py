@@ -21,6 +21,7 @@ MIRROR_INTERVAL_S = 60.0
 MIRROR_FAST_INTERVAL_S = 5.0
 MIRROR_TIMEOUT_S = 10.0
 MIRROR_RISE = 3
+WITNESSES_MAX = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +61,13 @@ class ProbeOptions:
             "is ordered, tried in order; default: the system's"
         ),
     ] = ()
+    witnesses: Annotated[
+        Annotated[tuple[Resolver, ...], Strict(False), MaxLen(WITNESSES_MAX)] | None,
+        doc(
+            "recursive resolvers outside all sites, through which edges find out who is cut off; "
+            "a manual failback needs them, or `[]`: see docs/reference/witnesses.md"
+        ),
+    ] = None
 
     @property
     def fast_interval_s(self) -> float:

@@ -15,7 +15,7 @@ from gslb.edge.dns.floods.guard import REPORT_INTERVAL_S, FloodGuard
 from gslb.edge.dns.floods.rate_limit import ResponseRateLimiter
 from gslb.edge.dns.query_lines import QueryLines, QueryRecord
 from gslb.edge.dns.responder import Responder
-from gslb.edge.dns.server import TcpConnections, TcpServer, UdpServer
+from gslb.edge.dns.server import SendAnswer, TcpConnections, TcpServer, UdpServer
 from gslb.model import Plan, World
 from gslb.model.routes import UNLIMITED_BYTES
 from gslb.node.worker.client_limits import dns_connections_max
@@ -23,6 +23,7 @@ from gslb.node.worker.data_plane import DataPlane, Send
 from gslb.node.worker.geo_locator import GeoLocator
 from gslb.node.worker.source_sorter import SourceSorter
 from gslb.node.worker.update_relay import UpdateRelay
+from gslb.node.worker.witness_relay import WitnessRelay
 from gslb.node.worker.zone_transfers import ZoneTransfers
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import (
@@ -32,6 +33,7 @@ from gslb.runtime.messages import (
     Message,
     NewTables,
     RecentNetworks,
+    WitnessAnswer,
 )
 from gslb.runtime.shared_memory import Row
 from gslb.steering.geo.locate import Locator
@@ -52,6 +54,7 @@ class DnsPlane(DataPlane):
         self._responder: Responder | None = None
         self._servers: list[UdpServer | TcpServer] = []
         self._relay: UpdateRelay | None = None
+        self._witness_relay: WitnessRelay  # initialized in `_open`
         self._transfers = ZoneTransfers(context.unix_s)
         self._limit_log = LimitLog(at_edge=True)
         self._connections: TcpConnections  # initialized in `_open`
@@ -109,6 +112,7 @@ class DnsPlane(DataPlane):
         relay = self._relay = UpdateRelay(
             responder, world.plan, self._send, self._context.unix_s, self._transfers.answer
         )
+        self._witness_relay = WitnessRelay(responder, self._send)
         sockets = self._context.sockets
         index = self._index
         shares_process = self._context.workers == 0 and bool(self._context.listeners)
@@ -151,6 +155,11 @@ class DnsPlane(DataPlane):
         tcp: socket.socket,
     ) -> None:
         """Answer DNS on one address."""
+
+        def forward(transport: str, wire: bytes, source: str, reply: SendAnswer) -> None:
+            if not self._witness_relay.forward(transport, wire, source, reply):
+                relay.forward(transport, wire, source, reply)
+
         self._sorter.add(udp)
         udp_servers = [
             UdpServer(
@@ -158,7 +167,7 @@ class DnsPlane(DataPlane):
                 responder,
                 time.monotonic,
                 self._limit_log,
-                relay=partial(relay.forward, "udp"),
+                relay=partial(forward, "udp"),
                 guard=self._guard,
                 is_for_known=sock is known_udp,
             )
@@ -171,7 +180,7 @@ class DnsPlane(DataPlane):
                 responder,
                 time.monotonic,
                 self._connections,
-                relay=partial(relay.forward, "tcp"),
+                relay=partial(forward, "tcp"),
                 on_query=self._guard.verified,
             ),
         )
@@ -188,6 +197,8 @@ class DnsPlane(DataPlane):
             self._sorter.update(message.networks)
         elif isinstance(message, DnsUpdateAnswer) and self._relay is not None:
             self._relay.answered(message)
+        elif isinstance(message, WitnessAnswer):
+            self._witness_relay.answered(message)
 
     def linked(self) -> None:
         if self._relay is not None:

@@ -114,7 +114,7 @@ class StandIn:
                 "frontdoor": front_door,
                 "admin": {"listen": self._listen()},
             },
-            "probe": _only(PROBE, real.get("probe")) | {"ca": CERTIFICATE},
+            "probe": _only(PROBE, real.get("probe")) | {"ca": CERTIFICATE, "witnesses": []},
             "secrets": {"cookie": {"file": "cookie.key"}},
             "zones": {
                 zone: {"nameservers": {"drill-ns": [str(NAME_SERVER)]}} for zone in config.zones
