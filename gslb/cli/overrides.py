@@ -34,7 +34,7 @@ from gslb.control.overrides.models import (
     OverrideRequest,
 )
 from gslb.control.overrides.preview_responses import OverridePreview
-from gslb.control.overrides.wording import cost_effects, risk_effects, safety_effects
+from gslb.control.overrides.wording import cost_effects, safety_effects
 from gslb.errors import GslbError
 from gslb.health.overrides import PERCENT_MAX, ActiveOverride, matches, weight_action
 from gslb.model import NodeId, OverrideTarget
@@ -332,8 +332,7 @@ def print_result(responses: Responses[OverrideList], action: str, target: str) -
     render.print_failures(responses)
     render.print_grouped(texts)
     # The later nodes may have learned of the override from the first, and then see no change.
-    if risks := next((response.risks for response in responses.received.values()), None):
-        _print_effects(risk_effects(risks))
+    _print_effects(next((response.effects for response in responses.received.values()), ()))
 
 
 def _print_effects(effects: Iterable[Effect]) -> None:

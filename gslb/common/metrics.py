@@ -334,14 +334,6 @@ _ALL = (
         _per_service,
     ),
     Metric(
-        "gslb_service_writes_total",
-        "counter",
-        "Requests that may write, in a region that has a service with a manual failback.",
-        ("service",),
-        each=_per_service,
-        exported=False,
-    ),
-    Metric(
         "gslb_http_edge_probes_total",
         "counter",
         "Probes of the cluster's edges that were answered with the self-report.",

@@ -24,7 +24,7 @@ glass* with `--break-glass`.
 
 import math
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import cache
@@ -239,7 +239,9 @@ class ForceDown(TakeOut):
 class Hold(_Entry):
     """An edge has moved the target's clients, and its failback is manual.
 
-    Until it `is_confirmed`, only this edge has it: see control/overrides/manual_failback.py.
+    Attributes:
+        is_confirmed: False only for a provisional hold that 0.4.0 has saved. It isn't shared
+            before control/failback/edge_holds.py has decided on it.
     """
 
     kind: Literal["hold"] = "hold"
@@ -489,10 +491,6 @@ class Overrides(LwwMap[Override]):
     `add` records an override of this node, and the inherited `merge` adds the overrides
     that other nodes report. `now_ms` is always a time on the node's clock (see runtime/clock.py).
     To find the override of a name, pass the `active` ones to an OverrideIndex.
-
-    Attributes:
-        suspended: The stamps of this edge's unconfirmed holds that are stored, but have no effect.
-            See control/overrides/provisional_holds.py.
     """
 
     def __init__(self, node: str) -> None:
@@ -503,15 +501,17 @@ class Overrides(LwwMap[Override]):
             times=("expires_ms", "sessions_until_ms", "since_ms"),
             group_of=_group_of,
         )
-        self.suspended: set[Stamp] = set()
-
-    def active(self, now_ms: int) -> list[Override]:
-        return [one for one in super().active(now_ms) if one.stamp not in self.suspended]
 
     def tick(self, now_ms: int) -> Stamp:
         """Return a stamp that no renewal of a known lease can overtake, even on a slow clock."""
         leases_ms = [entry.stamp[0] for entry in self.entries.values() if entry.lease_id]
         return super().tick(max(now_ms, max(leases_ms, default=-1) + 1))
+
+    def successor(self, stamp: Stamp) -> Stamp:
+        """Return a stamp that wins against `stamp`, but against nothing that was written later."""
+        at_ms, count, _ = stamp
+        self._clock.receive(at_ms, count + 1)
+        return at_ms, count + 1, self._clock.last[2]
 
     def add(self, override: Override, now_ms: int) -> None:
         """Store an override of this node. Raises ValueError if there are too many."""
@@ -556,6 +556,22 @@ class Overrides(LwwMap[Override]):
         """Return `Status.passed_drills`."""
         removals = (one for one in self.entries.values() if isinstance(one, Removal))
         return frozenset(one.target for one in removals if one.has_passed)
+
+
+def without_covered_holds(overrides: Sequence[Override]) -> list[Override]:
+    """Leave out the holds of services in a region that is held as a whole, for display.
+
+    One edge may hear that a service has lost its pool just before another sees the region down. It
+    is one hold to the operator, who ends both entries with `gslb undrain` of the region.
+    """
+    held = {one.target for one in overrides if isinstance(one, Hold)}
+    return [
+        one
+        for one in overrides
+        if not (
+            isinstance(one, Hold) and one.parsed_target.service and one.parsed_target.region in held
+        )
+    ]
 
 
 def states_in(overrides: Iterable[Override]) -> list[StateOverride]:

@@ -5,7 +5,7 @@ These three facts have different owners, and none of them overwrites another:
 - *Health* is what the monitors see. No override sets it. But the region monitor is told which regions
   are drained, to tell a drain from a failure: see `RegionHealth.evaluate` in regions/region_view.py.
 - The *override* is the newest one for the service in this region, or else for the region.
-- *Patience* keeps the clients of a failing service for its `failover_delay`.
+- *Patience* keeps the clients of a failing service with a manual failback, until it is held.
 
 `combine` looks them up in PRECEDENCE. Steering then prefers the regions that are up, then those that
 drain, and then the last resort (regions/last_resort.py). The table doesn't decide for servers, or for
@@ -42,7 +42,7 @@ class _Row(NamedTuple):
         state: The resulting state; None to keep that of health.
         forced: The resulting `RegionStatus.forced`. If it is None, a failure pages and begins a hold.
         reason: Its text, which may quote the override, its target and the reason of health.
-        needs_patience: The row applies only during a failover delay.
+        needs_patience: The row applies only with patience.
     """
 
     overrides: Collection[type]
@@ -85,11 +85,11 @@ def combine(
     now_ms: int,
     *,
     is_patient: bool = False,
-    was_reached: bool = True,
+    is_proven: bool = True,
 ) -> RegionStatus:
     """Return the status by which clients are steered.
 
-    `now_ms` is the time on the node's clock. `was_reached` changes only the reason for patience.
+    `now_ms` is the time on the node's clock. `is_proven` changes only the reason for patience.
     """
     row = _ROWS[type(override), health.state, is_patient]
     share = session_share(override, now_ms)
@@ -99,7 +99,7 @@ def combine(
     reason = row.reason.format(
         override=override and override.text,
         target=override and override.target,
-        patience="for `failover_delay`" if was_reached else "until this edge has reached it once",
+        patience="for `failover_delay`" if is_proven else "until its loss is proven",
         state=health.state.value,
         health=health.reason,
     )

@@ -303,7 +303,8 @@ class Status:
         healthy: The healthy fraction of this node's servers, by their weights.
         keeps_sessions: Whether this node's region is drained while another is up, and its servers
             still pass their checks. They serve their sessions then, even if they are drained, too.
-        failovers_in_s: What is left of `failover_delay`, for each ``service@region`` that fails.
+        failovers_in_s: What is left of `failover_delay`, for each ``service@region`` that fails. It
+            stays at 0 while the loss isn't proven.
     """
 
     # The steering engine

@@ -35,6 +35,7 @@ from gslb.control.dns.dnssec.keys import DnssecKeys
 from gslb.control.dns.dnssec.signing import ZoneSigning
 from gslb.control.dns.floods.component import FloodControl
 from gslb.control.dns.zones.component import UpdateControl
+from gslb.control.failback.monitor import FailbackMonitor
 from gslb.control.failback.witnesses import Witnesses
 from gslb.control.health.breakers import BreakerControl
 from gslb.control.health.capacity import CapacityMonitor
@@ -57,13 +58,10 @@ from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.drain_cost_api import DrainCosts
 from gslb.control.overrides.drain_progress import DrainProgress
 from gslb.control.overrides.drills.component import DrillControl
-from gslb.control.overrides.failback_monitor import FailbackMonitor
-from gslb.control.overrides.manual_failback import is_idle_standby
 from gslb.control.overrides.pauses.api import PauseApi
 from gslb.control.overrides.pauses.component import PauseControl
 from gslb.control.overrides.previews import OverridePreviews
 from gslb.control.overrides.server_wait_api import ServerWaits
-from gslb.control.overrides.service_use import ServiceUseReporter
 from gslb.control.overrides.what_if import WhatIf
 from gslb.control.plans.component import Plans
 from gslb.control.plans.prefix_tables import PrefixTables
@@ -106,6 +104,7 @@ from gslb.runtime.handover import TLS_FILES
 from gslb.runtime.link import unpack
 from gslb.runtime.messages import FailedTasks
 from gslb.runtime.publisher import Publisher
+from gslb.steering.standbys import is_idle_standby
 
 
 class Components:
@@ -220,7 +219,7 @@ class Components:
                 lambda region: (
                     self.what_if.without(region) if region else self.what_if.as_edges_may_see_it()
                 ),
-                lambda: self.what_if.observed.never_reached,
+                lambda: self.what_if.observed.doubts,
             ),
             self._drain_costs,
             DashboardFeed(self._cluster),
@@ -233,7 +232,6 @@ class Components:
             self._server_waits,
             self.overrides,
             self.failback,
-            ServiceUseReporter(context, plans, publisher),
             self._override_api,
             self.pauses,
             PauseApi(context, plans, self.members, self.overrides),
@@ -399,12 +397,19 @@ class Components:
             plans,
             members,
             self.overrides,
-            regions=self.regions.health,
+            regions=self.regions,
             checks=self.services.health,
             servers=self.servers,
+            witnesses=self.witnesses,
         )
         self.what_if = WhatIf(
-            plans, publisher, self.overrides, self.regions, self.leaders, self.failback, self.claims
+            plans,
+            publisher,
+            self.overrides,
+            self.regions,
+            self.leaders,
+            self.failback.last_resort,
+            self.claims,
         )
         self._old_workers = OldWorkerFeed(context, publisher)
         self.drain = DrainProgress(

@@ -32,7 +32,6 @@ from gslb.balancer.proxy.regions.primary import PrimaryGate
 from gslb.balancer.proxy.regions.region_failover import RegionFailover
 from gslb.balancer.proxy.regions.region_retry import RegionRetries
 from gslb.balancer.proxy.regions.spillover import SpilloverForwarder
-from gslb.balancer.proxy.regions.write_counter import counting_steps
 from gslb.balancer.proxy.reports.channel import NO_CONTROL, ControlChannel
 from gslb.balancer.proxy.reports.outcome_reporter import OutcomeReporter
 from gslb.balancer.proxy.reports.sessions import SessionLookups, SessionSender, UsedSessionSender
@@ -358,7 +357,6 @@ class Proxy:
         secrets = plan.session_secret, *plan.old_session_secrets
         self.sticky.configure(balancer, self.pools)
         self.failover.configure(plan)
-        self._rules.counting_steps = counting_steps(plan, counters)
         self._rules.configure(balancer, self.pools, secrets)
         self._tick()
 

@@ -73,8 +73,7 @@ class Rules:
         pools: The worker's pools, by name.
         own_edits: The changes to the proxy's own errors and redirects.
         is_shedding: Whether requests take the `shedding_steps` of their route.
-        counting_steps: See write_counter.py. Set them before `configure`.
-        logins: Has the steps for `auth`. Set it before `configure`, too.
+        logins: Has the steps for `auth`. Set it before `configure`.
     """
 
     logins: Logins
@@ -97,7 +96,6 @@ class Rules:
         self._spillover = spillover
         self._primary_gate = primary_gate
         self.is_shedding = False
-        self.counting_steps: tuple[Step, ...] = ()
 
     def find(self, exchange: HttpExchange) -> CompiledRoute:
         """Return the first route that matches a request, or one that answers with 404."""
@@ -219,7 +217,7 @@ class Rules:
         wait = [self._primary_gate.wait_if_needed] if pools else []
         limiting = tuple(self._limit_steps(route))
         actions = tuple(self._action_steps(route))
-        picking = (*self.counting_steps, *self._picking_steps(config, pools)) if pools else ()
+        picking = tuple(self._picking_steps(config, pools)) if pools else ()
         here = *limiting, *self._add_login(route), *actions
         must_leave = *leader, self._leave_until_failback
         route.steps = *checks, *here, *picking

@@ -386,7 +386,7 @@ class RulesSection(Section):
     )
     mass_failure: AlertRule = _row(
         AlertRule(for_s=10.0, level="page"),
-        "regions keep their clients, because all fail at once, or a new edge has never reached the primary",
+        "regions keep their clients, because all fail at once, or the loss of a primary isn't proven",
         RuleTraits(is_timeout=True),
     )
     target_unresolved: AlertRule = _row(

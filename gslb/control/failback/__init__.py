@@ -1,1 +1,6 @@
-"""Manual failback: when a region is held, and what a hold does."""
+"""Decides when a region is held for manual failback (rule 34).
+
+Begin with record.py, which has the states and the step, and proof.py, which says when a loss counts.
+losses.py, stops.py and witnesses.py collect their input, and edge_holds.py carries out the result.
+What a hold does is in control/overrides/holds.py.
+"""

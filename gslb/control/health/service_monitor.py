@@ -51,7 +51,7 @@ from gslb.model.identifiers import OverrideTarget, service_key
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
-from gslb.steering.restrictions import follows_leader
+from gslb.steering.restrictions import follows_leader, has_manual_failback
 
 RATE_MAX = 100.0  # checks a second: 4 % of a core, and up to 40 % with TLS
 RATE = 80.0  # checks a second in a steady state; the rest is for services whose state is changing
@@ -117,6 +117,13 @@ class ServiceMonitor(Component):
             for name, region in self._configured_probes
             if follows_leader(plan.services[name].chain) and (name, home) in self._configured_probes
         }
+        # A hold needs most voters, so more of them must check than are chosen in a large cluster.
+        if home is None:
+            always_checked |= {
+                pair
+                for pair in self._configured_probes
+                if has_manual_failback(plan.services[pair[0]])
+            }
         checked_as = {
             pair: checked
             for pair, checked in shared(self._configured_probes).items()

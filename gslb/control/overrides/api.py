@@ -9,10 +9,11 @@ from gslb.admin.handlers import Operations
 from gslb.config.compile.plan import safety_rules
 from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.overrides.component import OverrideControl
-from gslb.control.overrides.models import OverrideList, OverrideRequest, RegionRisks
+from gslb.control.overrides.holds import is_replaced, stopped_by
+from gslb.control.overrides.models import Effect, OverrideList, OverrideRequest, RegionRisks
 from gslb.control.overrides.preview_responses import OverridePreview
 from gslb.control.overrides.previews import OverridePreviews
-from gslb.control.overrides.resolution import Facts
+from gslb.control.overrides.resolution import Facts, resolve
 from gslb.control.overrides.safety import (
     FailingServices,
     SafetyCheck,
@@ -20,12 +21,12 @@ from gslb.control.overrides.safety import (
 )
 from gslb.control.overrides.server_outlook import TABLE_LAG_S, ServerOutlook, Tables
 from gslb.control.overrides.validation import OverrideValidator
-from gslb.control.overrides.wording import in_words, risk_effects
+from gslb.control.overrides.wording import expiry_effects, in_words, risk_effects
 from gslb.control.plans.component import Plans
 from gslb.control.traffic.server_table import ServerRows
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import Drain, action_of, matches
-from gslb.model import Leadership, OverrideTarget
+from gslb.model import Leadership, OverrideTarget, Status
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 
@@ -94,7 +95,8 @@ class OverrideApi(Component):
             violation_as_standby=as_standby or "",
             risks=self._risks(request, servers),
         )
-        return in_words(await self._previews.complete(verdict, request, proposed, servers), request)
+        preview = await self._previews.complete(verdict, request, proposed, servers)
+        return in_words(preview, request, self._expiry_effects(request))
 
     async def _change(self, body: OverrideRequest) -> OverrideList:
         # The states of servers matter only while another region fails. At other times, and for the
@@ -123,8 +125,8 @@ class OverrideApi(Component):
             remedy = "" if body.lease else "; --break-glass ignores this rule, and is recorded"
             raise ChangeRefused(violation + remedy, 409, "target")
         risks = None if body.lease else self._risks(request, servers)
+        effects = [*risk_effects(risks), *self._expiry_effects(request)] if risks else []
         change_id = self._control.apply(request, violation)
-        effects = [*risk_effects(risks)] if risks else []
         return replace(self._list_overrides(), risks=risks, effects=effects, change_id=change_id)
 
     def _validate(self, body: OverrideRequest) -> OverrideRequest:
@@ -174,6 +176,21 @@ class OverrideApi(Component):
         # A drill can end at any renewal, so it needn't fail for the errors of a deployment.
         failing = self._failing(with_brief=not request.lease)
         return SafetyCheck(facts, proposed, rules, leaders, failing).violation(new)
+
+    def _expiry_effects(self, request: OverrideRequest) -> list[Effect]:
+        """Say if the clients won't return when the time of a request is up."""
+        if not request.duration or request.is_removal or request.lease:
+            return []
+        facts = self._facts()
+        new, proposed = self._control.after(request)
+        status = resolve(replace(facts, overrides=proposed), Status())
+        held = [
+            (service.name, region)
+            for service, region in stopped_by(new, facts.plan.services.values(), proposed)
+            if new.expires_ms
+            if is_replaced(service, region, status.held.get(service.name, ()), status)
+        ]
+        return [*expiry_effects(new, request.duration, held)]
 
     def _risks(self, request: OverrideRequest, servers: ServerOutlook) -> RegionRisks:
         before, after = servers.predict(self._facts(), self._control.after(request).active)

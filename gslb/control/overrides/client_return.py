@@ -18,10 +18,10 @@ import math
 from dataclasses import dataclass, field, replace
 
 from gslb.common.text import some_names
-from gslb.control.overrides.manual_failback import regions_with_clients
 from gslb.health.regions.observed_weight import RISE_S, WEIGHTS
 from gslb.model import RECONNECT_ROUND_S, Plan, RegionStatus, Service, Spillover, State, Status
 from gslb.steering.restrictions import follows_leader
+from gslb.steering.standbys import regions_with_clients
 from gslb.steering.traffic_weight import traffic_weight_of
 
 # Browsers cache an answer for a minute beyond its TTL, so the first round may bring them here again.

@@ -7,19 +7,22 @@ means, api.py checks the requests of operators, and resolution.py applies overri
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import islice
 
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, json_fields
+from gslb.common.lww_map import Stamp
 from gslb.control.cluster.members import Member, Members
+from gslb.control.overrides.delayed_failback import failback_drains
 from gslb.control.overrides.effects import (
     ServerOverrides,
     apply_to_claims,
     overrides_by_server,
     weight_factors,
 )
-from gslb.control.overrides.failback import failback_drains
+from gslb.control.overrides.holds import stopped_by
 from gslb.control.overrides.leases import is_renewal
 from gslb.control.overrides.models import (
     DRAINED,
@@ -35,6 +38,7 @@ from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import (
     FAILBACK,
+    OVERRIDES_MAX,
     STATE_SLOT,
     ActiveOverride,
     DelayedFailback,
@@ -55,8 +59,9 @@ from gslb.health.overrides import (
     states_in,
     stops_clients,
     weights_in,
+    without_covered_holds,
 )
-from gslb.model import Factor, NodeId, OverrideTarget, ServerKey, State
+from gslb.model import Factor, NodeId, OverrideTarget, ServerKey, State, service_key
 from gslb.model.problems import Problem
 from gslb.model.steering import Claims
 from gslb.runtime.clock import has_rebooted
@@ -151,6 +156,8 @@ class OverrideControl(Component):
                 # A restored override keeps its author, but the event names who has restored it.
                 author = request.author if request.undo else ""
                 self._emit_change(replace(change, author=author or change.author), violation)
+        if (ended := before.get(changes[0].key)) and ended.expires_ms and not ended.lease_id:
+            self._forestall_holds(ended, sorted(before.values(), key=lambda one: one.stamp))
         self._save()
         self._evaluate()  # the operator's override counts at once
         if request.is_removal or request.lease:
@@ -169,7 +176,6 @@ class OverrideControl(Component):
         """Return what `apply` would do, or raise what that would."""
         now_ms = self._context.now_ms()
         copy = Overrides(self._context.node)
-        copy.suspended = self.overrides.suspended
         copy.merge_entries(self.overrides.entries.values(), now_ms)
         override, *_ = apply_request(copy, request, now_ms, undo_log=self._undo_log)
         return Proposal(override, copy.active(now_ms))
@@ -241,56 +247,58 @@ class OverrideControl(Component):
                 self._add_automatic(delay, text)
                 self._save()
 
-    def begin_holds(self, targets: Collection[str]) -> None:
-        """Hold what has just lost its clients, and has a manual failback, at this edge only."""
-        for target in targets:
-            text = f"{target} is held for manual failback: it gets no clients until `gslb undrain`"
-            now_ms = self._context.now_ms()
+    def hold(self, epochs: Mapping[str, Stamp | None]) -> None:
+        """Hold regions for manual failback, at all nodes.
+
+        Args:
+            epochs: By target: None after a failure. If the hold continues an override that
+                expires, the newest stamp that this node knows for the target. The hold then loses
+                against every later command, such as an `undrain` that hasn't arrived here yet.
+        """
+        now_ms = self._context.now_ms()
+        for target, epoch in epochs.items():
             hold = Hold(
                 target=target,
-                reason="this edge sent its clients elsewhere",
+                reason="held for manual failback",
                 author=FAILBACK,
-                stamp=self.overrides.tick(now_ms),
+                stamp=self.overrides.successor(epoch) if epoch else self.overrides.tick(now_ms),
                 since_ms=now_ms,
-                is_confirmed=False,
             )
+            why = "its override expires, but " if epoch else ""
+            text = f"{target} is held for manual failback: {why}it gets no clients until `gslb undrain`"
             self._add_automatic(hold, text)
-        if targets:
+        if epochs:
             self._save()
 
-    def unconfirmed_holds(self) -> dict[str, Hold]:
-        """Return the holds that only this edge has, by target. Some may be suspended."""
-        holds = (one for one in self.overrides.entries.values() if isinstance(one, Hold))
-        return {hold.target: hold for hold in holds if not hold.is_confirmed}
-
-    def confirm_hold(self, hold: Hold, because: str = "") -> None:
-        """Share a hold of `begin_holds` with all nodes."""
-        text = f"{hold.target} is held for manual failback at all nodes"
-        stamp = self.overrides.tick(self._context.now_ms())
-        confirmed = replace(hold, reason="held for manual failback", stamp=stamp, is_confirmed=True)
-        self._add_automatic(confirmed, f"{text}, because {because}" if because else text)
-        self._save()
-
-    def suspend_hold(self, hold: Hold, text: str) -> None:
-        """End the effects of an unconfirmed hold, until it is confirmed or this edge restarts."""
-        emit(log, "failback", hold.target, "suspended", text)
-        self.overrides.suspended &= {one.stamp for one in self.unconfirmed_holds().values()}
-        self.overrides.suspended.add(hold.stamp)
-
-    def is_undrained(self, hold: Hold) -> bool:
-        """Whether a hold is suspended, and its region was undrained by a command that couldn't see it."""
-        entry = self.overrides.entries.get((hold.parsed_target.region, STATE_SLOT))
-        is_later = isinstance(entry, Removal) and not entry.lease_id and entry.stamp > hold.stamp
-        return is_later and hold.stamp in self.overrides.suspended
-
     def withdraw_hold(self, hold: Hold, text: str) -> None:
-        """Forget a hold of `begin_holds`."""
+        """Forget a hold that was never shared."""
         emit(log, "failback", hold.target, "withdrawn", text)
         # A removal would spread. Instead, take up again what the hold has hidden.
         del self.overrides.entries[hold.key]
         for member in self._members.known.values():
             self._merge_from(member)
         self._save()
+
+    def _forestall_holds(self, ended: Override, active: Sequence[Override]) -> None:
+        """Leave tombstones for the holds that an override would have left when it expires.
+
+        An edge that doesn't hear of this change still sets them then: see `hold`.
+        """
+        now_ms = self._context.now_ms()
+        pairs = stopped_by(ended, self._plans.plan.services.values(), active)
+        targets = {
+            target
+            for service, region in islice(pairs, OVERRIDES_MAX)
+            for target in (service_key(service.name, region), region)
+        }
+        targets -= {
+            one.target for one in (*states_in(self.active()), ended) if one.key[1] == STATE_SLOT
+        }
+        removals = [
+            Removal(target=one, author=FAILBACK, stamp=self.overrides.tick(now_ms), since_ms=now_ms)
+            for one in sorted(targets)
+        ]
+        self.overrides.merge_entries(removals, now_ms)
 
     def _add_automatic(self, override: Hold | DelayedFailback, text: str) -> None:
         """Add an override that delays a failback, and log `text`."""
@@ -386,11 +394,7 @@ class OverrideControl(Component):
 
     def draining(self) -> dict[str, StateOverride]:
         """Return the regions whose nodes drain because of an override, as soon as they know it."""
-        return {
-            name: one
-            for name, one in self.by_region().items()
-            if stops_clients(one) and (not isinstance(one, Hold) or one.is_confirmed)
-        }
+        return {name: one for name, one in self.by_region().items() if stops_clients(one)}
 
     def taken_out(self) -> set[str]:
         """Return the regions that get no clients on purpose.
@@ -467,7 +471,7 @@ class OverrideControl(Component):
     def describe(self) -> OverridesStatus:
         now_ms = self._context.now_ms()
         ttls = self._plans.plan.ttls_by_region()
-        active = self.overrides.active(now_ms)
+        active = without_covered_holds(self.overrides.active(now_ms))
         return OverridesStatus(
             [self._with_progress(describe_override(one, now_ms, ttls)) for one in active]
         )

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Annotated, Literal, NamedTuple
+from typing import Annotated, Literal
 
 from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import Strict, StringConstraints
@@ -12,10 +12,7 @@ from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
 from gslb.common.report_fields import (
     Count,
     Entries,
-    Name,
     ReportField,
-    Row,
-    UnixMilliseconds,
     declare_field,
 )
 from gslb.control.overrides.server_wait import Condition, WaitProgress
@@ -33,7 +30,6 @@ from gslb.model.keys import StrictModel, doc
 from gslb.model.units import Duration, DurationRange
 
 WAITS_MAX = 64  # the commands that may wait for servers at the same time
-FAILING_MAX = 1000  # the failing services with a manual failback in one report
 WaitId = Annotated[str, StringConstraints(strict=True, max_length=16, pattern=r"^[0-9a-f]{16}$")]
 
 
@@ -154,7 +150,9 @@ class OverrideList:
     overrides: Sequence[ActiveOverride]
     refused: Annotated[int, doc("the number of invalid overrides that this node has ignored")] = 0
     risks: Annotated[RegionRisks | None, doc("those of the change; null without one")] = None
-    effects: Annotated[Sequence[Effect], doc("the `risks` in words")] = ()
+    effects: Annotated[
+        Sequence[Effect], doc("the `risks` in words, and what the override leaves behind")
+    ] = ()
     change_id: Annotated[
         str | None, doc("for `undo` at this node; null unless an override without a lease was set")
     ] = None
@@ -229,15 +227,6 @@ class DrainStatus:
     drain: Annotated[DrainReport | None, doc("null unless this is a draining region node")] = None
 
 
-@dataclass(frozen=True, slots=True)
-class SavedServing:
-    """The state file `serving`: the regions that had the clients, by service."""
-
-    regions: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    unproven: tuple[str, ...] = ()  # the targets of the holds that have moved no client yet
-    seen_lost: tuple[str, ...] = ()  # each `service@region` that the edge has seen fail
-
-
 # Reports
 
 
@@ -248,43 +237,6 @@ class WaitRequest:
     id: WaitId
     target: Target
     until: Condition
-
-
-class LostPool(NamedTuple):
-    """The pool that a service has lost most recently, and whether it has no other left."""
-
-    service: Name
-    pool: Name
-    since_ms: UnixMilliseconds
-    is_last: Annotated[bool, Strict()]
-
-
-class ServiceUse(NamedTuple):
-    """How clients have used a service with a manual failback at a node. The time 0 means never.
-
-    Attributes:
-        since_ms: The node knows nothing of the time before.
-        ready_since_ms: Since when it could serve without a break; None if it can't now.
-        served_ms: When its servers last served a client.
-        written_ms: When they last got a request that may write, or had a TCP connection. None if the
-            node doesn't count those.
-    """
-
-    service: Name
-    since_ms: UnixMilliseconds
-    ready_since_ms: UnixMilliseconds | None = None
-    served_ms: UnixMilliseconds = 0
-    written_ms: UnixMilliseconds | None = None
-
-    def on_own_clock(self, ahead_ms: int) -> ServiceUse:
-        """Convert the times of a node whose clock is ahead by so much."""
-        return ServiceUse(
-            self.service,
-            self.since_ms - ahead_ms,
-            self.ready_since_ms and self.ready_since_ms - ahead_ms,
-            self.served_ms and self.served_ms - ahead_ms,
-            self.written_ms and self.written_ms - ahead_ms,
-        )
 
 
 # The commands that poll the sender, and a region node's answers to those for its region.
@@ -314,31 +266,4 @@ DRAINED: ReportField[bool | None] = declare_field(
 # `DrainReport.internal_connections` of a draining region node.
 INTERNAL_CONNECTIONS: ReportField[int] = declare_field(
     "internal_connections", Count, default=0, from_any_region=True
-)
-# When a node started, or last saw a region of a service with a manual failback lost or return. An
-# edge omits it while it has a drain that it doesn't share yet, so that a starting edge waits for that.
-HEALTH_CHANGED: ReportField[int | None] = declare_field(
-    "health_changed_ms", UnixMilliseconds, default=None, from_any_region=True, readers="edges"
-)
-# `Status.failovers_in_s` of an edge.
-FAILOVERS: ReportField[Mapping[str, int]] = declare_field(
-    "failovers_in_s",
-    Annotated[Mapping[Target, Count], Entries(FAILING_MAX)],
-    default={},
-    from_any_region=False,
-)
-# The services with a manual failback that lack servers at a region node: see lost_pools.py.
-LOST_POOLS: ReportField[tuple[LostPool, ...]] = declare_field(
-    "lost_pools",
-    Annotated[tuple[Row[LostPool], ...], Entries(FAILING_MAX)],
-    default=(),
-    from_any_region=True,
-)
-# See service_use.py.
-SERVICE_USES: ReportField[tuple[ServiceUse, ...]] = declare_field(
-    "service_uses",
-    Annotated[tuple[Row[ServiceUse], ...], Entries(FAILING_MAX)],
-    default=(),
-    from_any_region=True,
-    readers="edges",
 )

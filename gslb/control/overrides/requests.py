@@ -1,7 +1,7 @@
 """Turns the request of an operator into overrides. Changes, previews and safety checks all use this."""
 
 from dataclasses import replace
-from typing import NamedTuple, TypedDict, assert_never
+from typing import NamedTuple, TypedDict, TypeGuard, assert_never
 
 from gslb.common.lww_map import Stamp
 from gslb.control.overrides.leases import leased
@@ -58,12 +58,12 @@ def apply_request(
     if request.undo and undo_log is not None:
         return _add(overrides, [undo_log.reversal(request, overrides, now_ms)], now_ms)
     current = overrides.entries.get((request.target, STATE_SLOT))
-    if current is not None and current.stamp in overrides.suspended:
-        current = None
     override = override_for(request, current, overrides.tick(now_ms), now_ms)
     override = replace(override, broke_glass=breaks_glass)
     if request.lease:
         override = leased(override, request.sequence, current, now_ms)
+    elif isinstance(override, TakeOut) and _outlasts(current, override):
+        override = replace(override, expires_ms=current.expires_ms)
     changes = [override]
     if request.action == "auto" and not request.lease:
         # A service's check often fails before its region does, so its hold ends with the region's.
@@ -79,6 +79,13 @@ def apply_request(
             if hold.parsed_target.region == request.target
         ]
     return _add(overrides, changes, now_ms)
+
+
+def _outlasts(current: Override | None, new: TakeOut) -> TypeGuard[TakeOut]:
+    """Whether an earlier drain would be cut short. Its author still relies on it."""
+    if not isinstance(current, TakeOut) or current.lease_id or not new.expires_ms:
+        return False
+    return not 0 < current.expires_ms <= new.expires_ms
 
 
 def _add(overrides: Overrides, changes: list[Override], now_ms: int) -> list[Override]:

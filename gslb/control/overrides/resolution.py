@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from gslb.control.overrides.effects import apply_to_claims, weight_factors
-from gslb.control.overrides.manual_failback import held_regions, pairs_without_sessions
+from gslb.control.overrides.holds import held_regions, pairs_without_sessions
 from gslb.health.overrides import (
     Hold,
     Override,
@@ -39,8 +39,8 @@ class Facts:
         overrides: The active ones, the oldest first.
         now_ms: The time on the node's clock.
         evidence: What lowers the traffic weights of regions.
-        kept: Each `service@region` that keeps its clients for the `failover_delay`.
-        never_reached: Those of `kept` that keep them without a limit, by rule 36.
+        kept: Each `service@region` with a manual failback that keeps its clients although it isn't up.
+        doubts: For those of `kept` that no `failover_delay` will move, why the loss isn't proven.
         claims: By name, without overrides. The evaluator leaves them out, because applying the
             overrides to thousands of names is too slow without the cache of `OverrideControl.claims`.
     """
@@ -52,7 +52,7 @@ class Facts:
     now_ms: int = 0
     evidence: Mapping[str, WeightEvidence] = field(default_factory=dict)
     kept: Collection[str] = frozenset()
-    never_reached: Collection[str] = frozenset()
+    doubts: Mapping[str, str] = field(default_factory=dict)
     claims: Mapping[str, Claims] = field(default_factory=dict)
 
 
@@ -114,7 +114,7 @@ def _resolve_services(
             override,
             facts.now_ms,
             is_patient=key in facts.kept,
-            was_reached=key not in facts.never_reached,
+            is_proven=key not in facts.doubts,
         )
         if key in moved:
             status = replace(status, session_share=0.0)

@@ -62,12 +62,7 @@ class UndoLog:
 
         stamp = overrides.tick(now_ms)
         # The command that held a lease has given up when it was replaced.
-        if (
-            replaced is None
-            or replaced.lease_id
-            or not replaced.is_active(now_ms)
-            or replaced.stamp in overrides.suspended
-        ):
+        if replaced is None or replaced.lease_id or not replaced.is_active(now_ms):
             return Removal(
                 target=request.target,
                 author=request.author[:TEXT_MAX] or "anonymous",

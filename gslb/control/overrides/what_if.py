@@ -6,7 +6,7 @@ to the Status would change what the workers and the last resort decide.
 """
 
 import time
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from functools import cache, partial
 
@@ -15,7 +15,6 @@ from gslb.control.dns.claims.component import ClaimSync
 from gslb.control.health.leader_monitor import LeaderMonitor
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.overrides.component import OverrideControl
-from gslb.control.overrides.failback_monitor import FailbackMonitor
 from gslb.control.overrides.resolution import Facts, resolve
 from gslb.control.overrides.safety import FailingServices, drained_spares
 from gslb.control.plans.component import Plans
@@ -48,7 +47,7 @@ class WhatIf:
         overrides: OverrideControl,
         regions: RegionMonitor,
         leaders: LeaderMonitor,
-        failback: FailbackMonitor,
+        served_last: Callable[[], Mapping[str, tuple[str, ...]]],
         claims: ClaimSync,
     ) -> None:
         self.observed = Facts(plans.plan)
@@ -57,7 +56,7 @@ class WhatIf:
         self._publisher = publisher
         self._regions = regions
         self._leaders = leaders
-        self._failback = failback
+        self._served_last = served_last
         self._claims = claims
 
     def facts(self) -> Facts:
@@ -140,7 +139,7 @@ class WhatIf:
         status = resolve(facts, self._publisher.status)
         served_last = {
             service: names
-            for service, names in self._failback.last_resort().items()
+            for service, names in self._served_last().items()
             if service in facts.plan.services
             and _stays(facts.plan.services[service], names, status)
         }

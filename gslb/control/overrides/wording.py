@@ -10,14 +10,16 @@ from dataclasses import replace
 from gslb.common.text import NAMES_MAX, counted, quoted, some_names
 from gslb.control.overrides.models import DrainCost, Effect, OverrideRequest, RegionRisks
 from gslb.control.overrides.preview_responses import OverridePreview, RegionLoadChange
-from gslb.health.overrides import ActiveOverride
-from gslb.model import OverrideTarget
+from gslb.health.overrides import ActiveOverride, Override
+from gslb.model import OverrideTarget, service_key
 from gslb.model.units import format_duration, rough_duration
 
 NEGLIGIBLE_SHARE = 0.005  # it would be rounded to 0 %
 
 
-def in_words(preview: OverridePreview, request: OverrideRequest) -> OverridePreview:
+def in_words(
+    preview: OverridePreview, request: OverrideRequest, at_expiry: Sequence[Effect] = ()
+) -> OverridePreview:
     """Add the sentences and the command to the figures of a preview."""
     by_gain = sorted(preview.regions, key=lambda region: region.share - region.share_after)
     receivers = [region for region in by_gain if region.share_after > region.share]
@@ -30,6 +32,7 @@ def in_words(preview: OverridePreview, request: OverrideRequest) -> OverridePrev
     is_refused = bool(preview.violation) and not request.break_glass
     effects = [
         *safety_effects(preview, break_glass=request.break_glass),
+        *at_expiry,
         *(_replacement(one, request) for one in preview.replaces),
         *_lack_of_places(preview),
         *cost_effects(cost),
@@ -157,6 +160,37 @@ def risk_effects(risks: RegionRisks, verb: str = "gets") -> Iterator[Effect]:
             "unknown",
             f"Not checked: whether requests succeed in {some_names(risks.unchecked)}, "
             "because the node has no report of recent ones.",
+        )
+
+
+def expiry_effects(
+    override: Override, wanted_s: float, held: Sequence[tuple[str, str]]
+) -> Iterator[Effect]:
+    """Yield why the clients won't return after `wanted_s`.
+
+    `held` has the services and regions that the override leaves held for manual failback.
+    """
+    lasts_s = (override.expires_ms - override.since_ms) / 1000
+    # The same command reaches each node a moment later than the one before.
+    if not override.expires_ms or lasts_s > wanted_s + 1:
+        end = (
+            f"for another {rough_duration(lasts_s)}"
+            if override.expires_ms
+            else "until it is removed"
+        )
+        yield Effect(
+            "warning",
+            f"{override.target} stays out {end}, because the override before this one did. "
+            f"`gslb undrain {shlex.quote(override.target)}` ends it sooner.",
+        )
+    for region in sorted({region for _, region in held}):
+        names = [service for service, one in held if one == region]
+        target = service_key(names[0], region) if override.parsed_target.service else region
+        target = shlex.quote(target) if len(names) == 1 else region
+        yield Effect(
+            "warning",
+            f"The clients of {some_names(names)} won't return when this expires, because the failback "
+            f"is manual: {region} is then held until `gslb undrain {target}`.",
         )
 
 

@@ -39,7 +39,7 @@ from gslb.control.rollout.reload_api import REMARKS_MAX, change_lines, describe_
 from gslb.control.rollout.route_changes import closed_ports, early_removals, region_changes
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import Hold, Overrides
+from gslb.health.overrides import Hold, Overrides, without_covered_holds
 from gslb.model.findings import ConfigFinding, unaccepted
 from gslb.model.identifiers import NodeId
 from gslb.runtime.component import Component
@@ -129,7 +129,7 @@ class RolloutApi(Component):
         nodes = {*others, self._context.node}
         silent = {node for node, member in members.items() if not member.has_left} - nodes
         sites = {NodeId.parse(node).name for node in (*nodes, *silent)}
-        overrides = self._overrides.active(self._context.now_ms())
+        overrides = without_covered_holds(self._overrides.active(self._context.now_ms()))
         return RolloutOverview(
             node=self._context.node,
             cluster=self._context.config.cluster,

@@ -99,7 +99,8 @@ def _delayed_failovers(facts: ClusterFacts) -> Iterator[str]:
     by_region = defaultdict[str, dict[str, int]](dict)
     for key, left_s in facts.status.failovers_in_s.items():
         target = OverrideTarget.parse(key)
-        by_region[target.region][target.service] = left_s
+        if left_s:
+            by_region[target.region][target.service] = left_s
     for region, services in sorted(by_region.items()):
         target = OverrideTarget(region, service=min(services) if len(services) == 1 else "")
         yield (

@@ -38,7 +38,7 @@ from gslb.control.status.impact import describe_spillovers, impact_for_alerts
 from gslb.control.status.models import OVERRIDDEN_HEALTH, QUERY_RATE, TargetHealth
 from gslb.control.status.traffic_flows import spillovers
 from gslb.control.traffic.models import TRAFFIC
-from gslb.health.overrides import Override, Overrides, action_of
+from gslb.health.overrides import Override, Overrides, action_of, without_covered_holds
 from gslb.health.regions.serving import SERVING, fresh_reports, node_conditions
 from gslb.model import State, Status
 from gslb.model.identifiers import region_of_node
@@ -126,7 +126,7 @@ class ClusterMonitor(Component):
     def _facts(self, events: Sequence[EventResponse] | None, now: float) -> ClusterFacts:
         plan = self._plans.plan
         now_ms = self._context.now_ms()
-        active = self._overrides.active(now_ms)
+        active = without_covered_holds(self._overrides.active(now_ms))
         status = self._status()
         return ClusterFacts(
             node=self._context.node,

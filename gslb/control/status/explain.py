@@ -92,7 +92,7 @@ class ExplainInput:
         offline: Whether there is only a configuration, and no running node.
         pool_reports: What the regions report about their pools.
         forwarding_regions: Returns the regions that forward requests of a service as spillover.
-        never_reached: See `Facts.never_reached`.
+        doubts: See `Facts.doubts`.
     """
 
     world: World
@@ -102,7 +102,7 @@ class ExplainInput:
     zones: CompiledZones = field(default_factory=CompiledZones)
     pool_reports: RegionReports = field(default_factory=dict)
     forwarding_regions: Callable[[str], Collection[str]] = lambda _: ()
-    never_reached: Collection[str] = ()
+    doubts: Mapping[str, str] = field(default_factory=dict)
 
 
 def parse_client(text: str) -> tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, int]:
@@ -462,10 +462,11 @@ def _summary(
     if selected[0].state is State.DOWN:
         return f"{text} as a last resort (fail open): no region that it may use is up."
     name = selected[0].name
-    if service_key(steering.service.name, name) in inputs.never_reached and not selected[0].forced:
+    doubt = inputs.doubts.get(service_key(steering.service.name, name))
+    if doubt and not selected[0].forced:
         return (
-            f"{text}, although this edge has not reached {name} since its start: the link may not "
-            f"be open yet. If the region is lost, run `gslb drain {name}` on this edge's host."
+            f"{text}, because its loss isn't proven: {doubt}. "
+            f"If the region is lost, run `gslb drain {name}`."
         )
     has_all_clients = selected[0].traffic_weight.passive_health.value >= 1.0
     if (other := _forwarded_to(steering, selected[0], regions, inputs.pool_reports)) is not None:

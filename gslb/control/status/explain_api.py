@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from aiohttp import web
@@ -37,7 +37,7 @@ class ExplainApi(Component):
     Args:
         without: Returns the Status that would result from the loss of a region. For "", it is the
             current one, with a region node's own region.
-        never_reached: Returns `Facts.never_reached`.
+        doubts: Returns `Facts.doubts`.
     """
 
     def __init__(
@@ -49,12 +49,12 @@ class ExplainApi(Component):
         cluster: ClusterMonitor,
         clients: ClientMap,
         without: Callable[[str], Status],
-        never_reached: Callable[[], Collection[str]],
+        doubts: Callable[[], Mapping[str, str]],
     ) -> None:
         self._context = context
         self._plans = plans
         self._without = without
-        self._never_reached = never_reached
+        self._doubts = doubts
         self._regions = regions
         self._workers = workers
         self._cluster = cluster
@@ -109,7 +109,7 @@ class ExplainApi(Component):
             zones=self._zones,
             pool_reports=self._regions.health.pool_reports,
             forwarding_regions=self._cluster.forwarding_regions,
-            never_reached=self._never_reached(),
+            doubts=self._doubts(),
         )
         if country_of_client(query.client):
             explanation = await self._explain_country(inputs, query)

@@ -507,7 +507,7 @@ def _describe_failover(facts: ClusterFacts, down: AbstractSet[str]) -> str:
         keys = {service_key(service.name, region) for region in regions & down}
         states = (facts.status.services.get(key) for key in keys)
         if all(one is not None and one.state is State.UP for one in states):
-            if keys - facts.status.failovers_in_s.keys() and not service.home:
+            if not all(map(facts.status.failovers_in_s.get, keys)) and not service.home:
                 staying.append(service.name)
             continue
         if follows_leader(service.chain):

@@ -158,7 +158,7 @@ class RegionHealth:
     """Collects the evidence about all regions, and derives the status of each one.
 
     Call `configure` with the regions to observe. Pass in the results of probes with
-    `record_probe`, and call `evaluate` for the statuses. The attributes from `agreed` on are
+    `record_probe`, and call `evaluate` for the statuses. The attributes from `views` on are
     by-products of the last evaluation.
 
     Attributes:
@@ -171,6 +171,7 @@ class RegionHealth:
         last_good: The last known state of each region, which counts while there is no evidence.
         restored: The regions whose states were known before this node started.
         shared_hosts: The other vantages on the hosts of each region, if there are any.
+        views: The fresh views by vantage, without those of suspects.
         agreed: The regions that two or more vantages see down.
         without_servers: The regions that report that they have no servers.
         healthy: The healthy fraction of each region's servers, as the mean of its serving nodes.
@@ -196,6 +197,7 @@ class RegionHealth:
     last_good: dict[str, State] = field(default_factory=dict)
     restored: frozenset[str] = frozenset()
     shared_hosts: Mapping[str, Collection[str]] = field(default_factory=dict)
+    views: Mapping[str, Mapping[str, State]] = field(default_factory=dict)
     agreed: set[str] = field(default_factory=set)
     without_servers: set[str] = field(default_factory=set)
     healthy: dict[str, float] = field(default_factory=dict)
@@ -473,6 +475,7 @@ class RegionHealth:
 
         self.evaluated = {name: status.state for name, status in statuses.items()}
         self.uptimes.observe(up, drained, now)
+        self.views = vantages
         self.agreed = _agreed_down(vantages, statuses)
         self.unconfirmed = [
             name

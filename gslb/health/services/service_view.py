@@ -448,6 +448,11 @@ class ServiceHealth:
         were_both_silent = not failed.responded and passed.responses_missing > 0
         return were_both_silent and not self.agreed(service, failing)
 
+    def votes(self, service: str, region: str) -> dict[str, State]:
+        """Return the state in which each vantage sees a service in a region."""
+        pair = self.shared.get((service, region), (service, region))
+        return self._collect_votes(pair, self.views, own=True)
+
     def agreed(self, service: str, region: str) -> bool:
         """Whether several vantages see a service down in a region."""
         pair = self.shared.get((service, region), (service, region))

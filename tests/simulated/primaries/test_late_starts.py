@@ -6,10 +6,9 @@ situations has the plain cases, with users.
 
 import pytest
 
-from gslb.control.overrides.manual_failback import RETURN_TOGETHER_S
+from gslb.control.failback.record import RETURN_TOGETHER_S
 from gslb.health.services.leadership import OUTVOTED_S
 from tests.simulation.active_passive import PRIMARY, STANDBY, cut, stays, waiting
-from tests.simulation.cluster import address
 from tests.simulation.helpers import (
     RETURN_S,
     SILENT_FAILOVER_S,
@@ -20,9 +19,7 @@ from tests.simulation.helpers import (
     node_status,
     share_cookie_key,
     start,
-    transfer,
 )
-from tests.simulation.http_clients import request
 from tests.simulation.trace import NEAREST
 
 FIRST_SITE = ("edge-1", "redis", "dublin")
@@ -79,7 +76,7 @@ def test_an_edge_that_has_never_reached_the_primary_pages_and_waits_for_a_drain(
     cluster.until(lambda: cluster.notified("mass_failure"), within_s=40, poll_s=1)
     assert cluster.resolve(edge="edge-2") == PRIMARY[:1]
     status = cluster.output("status", on="edge-2", exit_code=1)
-    assert "run `gslb drain dublin`" in status
+    assert "run `gslb drain dublin`" in " ".join(status.split())
     problems = cluster.api("/cluster", on="edge-2")["problems"]
     [command] = (one["command"] for one in problems if one["rule"] == "mass_failure")
     assert command == "gslb status --all"
@@ -91,7 +88,7 @@ def test_an_edge_that_has_never_reached_the_primary_pages_and_waits_for_a_drain(
         "explain", NEAREST, "--client", "192.0.2.1", "--verbose", on="edge-2"
     )
     explained = " ".join(explained.split())
-    assert "although this edge has not reached dublin since its start" in explained
+    assert "it hasn't answered since that edge started" in explained
     assert "`gslb drain dublin`" in explained
     assert "failover_delay" not in explained
     cluster.output("drain", "dublin", on="edge-2")
@@ -132,28 +129,22 @@ def test_an_only_edge_that_has_missed_the_loss_believes_two_other_regions(new_cl
     cluster.until(lambda: cluster.resolve() == ["virginia"], 2 * HOLD_S, poll_s=1)
 
 
-def test_an_edge_that_is_restarted_before_its_link_returns_shares_no_hold(new_cluster):
+def test_an_edge_that_is_restarted_during_a_partition_holds_nothing(new_cluster):
     cluster = prepare(new_cluster, **MANUAL)
     start(cluster)
     with cut(cluster, FIRST_SITE, SECOND_SITE):
-        wait_for_hold(cluster)
+        cluster.wait(2 * SILENT_FAILOVER_S)
         restart(cluster, "edge-2")
-        cluster.wait(SILENT_FAILOVER_S)
+        cluster.wait(HOLD_S)
     assert_primary_keeps_its_clients(cluster)
 
 
-@pytest.mark.parametrize("client_comes", ["before", "after"])
-def test_a_lost_site_is_held_for_one_client_of_an_edge_that_restarts(new_cluster, client_comes):
+def test_a_hold_outlasts_a_restart_of_the_only_edge_that_has_it(new_cluster):
     cluster = prepare(new_cluster, **MANUAL)
     start(cluster)
     with cluster.power_off("dublin"):
         wait_for_hold(cluster)
-        if client_comes == "after":
-            restart(cluster, "edge-2")
-        assert cluster.resolve(edge="edge-2") == ["virginia"]
-        cluster.wait(SILENT_FAILOVER_S)
-        if client_comes == "before":
-            restart(cluster, "edge-2")
+        restart(cluster, "edge-2")
         cluster.until(lambda: cluster.notified("region_held"), within_s=15)
     assert_standby_keeps_the_clients(cluster)
 
@@ -165,34 +156,10 @@ def test_a_brief_failover_is_held_although_the_other_edge_was_never_installed(ne
     cluster.wait(RETURN_S)
     with cluster.partition("dublin"):
         cluster.until(lambda: waiting(cluster, "edge-2"), HOLD_S)
-    # The primary answers again, so no probe fails after this client.
-    assert cluster.resolve(edge="edge-2") == ["virginia"]
     cluster.until(lambda: cluster.notified("region_held"), within_s=15)
     cluster.wait(2 * RETURN_S)
     assert cluster.resolve(edge="edge-2") == ["virginia"]
     assert cluster.get("dublin").body == b"virginia-web-1"
-
-
-def test_a_write_that_the_front_door_forwards_to_the_standby_keeps_the_hold(new_cluster):
-    cluster = prepare(new_cluster, frontdoor={"mode": "proxy"}, **MANUAL)
-    start(cluster)
-    with cut(cluster, FIRST_SITE, SECOND_SITE):
-        wait_for_hold(cluster)
-        assert request(cluster, "edge-2", "POST").body == b"virginia-web-1"
-        cluster.wait(SILENT_FAILOVER_S)
-    assert_standby_keeps_the_clients(cluster)
-
-
-def test_a_zone_transfer_that_names_the_standby_keeps_the_hold(new_cluster):
-    cluster = prepare(new_cluster, **MANUAL)
-    secondary = {"addresses": [address("clients")]}
-    cluster.file("gslb.yaml").update("zones/example.com", secondaries=[secondary])
-    start(cluster)
-    with cut(cluster, FIRST_SITE, SECOND_SITE):
-        wait_for_hold(cluster)
-        cluster.until(lambda: transfer(cluster, "edge-2")[1][NEAREST] == "virginia", within_s=15)
-        cluster.wait(SILENT_FAILOVER_S)
-    assert_standby_keeps_the_clients(cluster)
 
 
 # Delayed failback

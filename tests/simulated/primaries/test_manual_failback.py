@@ -6,7 +6,8 @@ Dublin is the primary and Virginia the standby. Each site has an edge and a Redi
 
 import pytest
 
-from gslb.control.overrides.manual_failback import RETURN_TOGETHER_S, SAME_LOSS_MS
+from gslb.control.failback.proof import SETTLED_S
+from gslb.control.failback.record import RETURN_TOGETHER_S
 from gslb.http.probe_token import probe_tokens
 from gslb.tools.demo.clients import NoAnswer, get
 from tests.simulation.active_passive import PRIMARY, STANDBY, cut, set_health, stays, waiting
@@ -17,7 +18,6 @@ from tests.simulation.config_edits import use_node_keys
 from tests.simulation.helpers import (
     FAILOVER_S,
     RETURN_S,
-    SILENT_FAILOVER_S,
     SPREAD_S,
     configure,
     dns_regions,
@@ -40,15 +40,10 @@ from tests.simulation.network import network
 from tests.simulation.trace import NEAREST
 
 SITES = ("edge-1", "redis", "dublin"), ("edge-2", "redis-2", "virginia")
-CALM_S = SAME_LOSS_MS / 1000  # until then, the start of a node confirms any loss
+PROVEN_S = FAILOVER_S + SETTLED_S + 2  # the witness is asked only once a second
 OTHER = "other.example.com"
 TARGET = f"{NEAREST}@dublin"
 KINDS = pytest.mark.parametrize("kind", ["own", "external"])
-HELD_TWICE = pytest.mark.xfail(
-    strict=True,
-    raises=AssertionError,
-    reason="one edge holds the region and the other its service, so the status and the page name both",
-)
 
 
 def prepare(new_cluster, kind="own", *, of_service=False, store_count=2, delay="0s", **size):
@@ -93,7 +88,7 @@ def fail_over(cluster):
 def test_a_site_that_returns_after_a_power_failure_gets_no_client(new_cluster, kind, options):
     cluster = started(new_cluster, kind, **options)
     with cluster.power_off("dublin"):
-        cluster.until(lambda: cluster.resolve(edge="edge-2") == ["virginia"], 2 * SILENT_FAILOVER_S)
+        cluster.until(lambda: cluster.resolve(edge="edge-2") == ["virginia"], 2 * PROVEN_S)
         cluster.wait(10)
 
     # Not even the first answer of the edge that was away has the primary.
@@ -106,7 +101,7 @@ def test_a_site_that_returns_after_a_power_failure_gets_no_client(new_cluster, k
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("kind", [pytest.param("own", marks=HELD_TWICE), "external"])
+@KINDS
 def test_if_the_standby_fails_too_it_keeps_the_clients_and_somebody_is_paged(new_cluster, kind):
     cluster = started(new_cluster, kind)
     fail_over(cluster)
@@ -122,19 +117,6 @@ def test_if_the_standby_fails_too_it_keeps_the_clients_and_somebody_is_paged(new
     set_health(cluster, "virginia", 200)
     stays(cluster, STANDBY, for_s=RETURN_S + 3)
     assert region_states(cluster) == {"dublin": "draining", "virginia": "up"}
-
-
-@pytest.mark.long
-@KINDS
-def test_after_a_cut_in_which_the_standby_has_served_everybody_gets_it(new_cluster, kind):
-    cluster = started(new_cluster, kind)
-    cluster.wait(CALM_S)
-    with cut(cluster, *SITES):
-        cluster.until(lambda: dns_regions(cluster) == ["dublin", "virginia"], within_s=10)
-        cluster.wait(10)
-    cluster.until(lambda: dns_regions(cluster) == STANDBY, within_s=10)
-    stays(cluster, STANDBY, for_s=RETURN_S + 3)
-    assert waiting(cluster) == waiting(cluster, "edge-2") == ["dublin"]
 
 
 @pytest.mark.long
@@ -168,7 +150,7 @@ def test_a_standby_with_the_weight_0_still_takes_over(new_cluster):
     cluster.output("override", "weight", "virginia", "0%")
     cluster.wait(SPREAD_S)
     cluster.kill("dublin")
-    cluster.until(lambda: dns_regions(cluster) == STANDBY, FAILOVER_S)
+    cluster.until(lambda: dns_regions(cluster) == STANDBY, PROVEN_S)
     cluster.wait(SPREAD_S)
     assert request(cluster, "virginia", "POST").status == 200
 
@@ -176,7 +158,7 @@ def test_a_standby_with_the_weight_0_still_takes_over(new_cluster):
 def test_a_standby_that_recovers_takes_no_clients_from_the_next_one(new_cluster):
     cluster = started(new_cluster, region_count=3)
     cluster.kill("virginia")
-    cluster.until(lambda: region_states(cluster)["virginia"] == "down", FAILOVER_S)
+    cluster.wait(PROVEN_S)
     cluster.output("drain", "dublin")
     cluster.wait(SPREAD_S)
     cluster.start("virginia")
@@ -272,7 +254,7 @@ def test_a_manual_failback_that_is_set_during_the_outage_counts(new_cluster):
     cluster.deploy()
     for edge in cluster.topology.edges:
         cluster.output("reload", "--skip-canary", on=edge)
-    cluster.wait(SPREAD_S)
+    cluster.wait(PROVEN_S)
     cluster.start("dublin")
     stays(cluster, STANDBY, for_s=RETURN_S + 3)
 
@@ -509,7 +491,6 @@ def test_a_healthy_cluster_does_not_wait_despite_packet_loss_and_an_outage_of_re
 
 
 @pytest.mark.long
-@HELD_TWICE
 def test_a_standby_that_failed_without_clients_can_still_take_over(new_cluster):
     cluster = started(new_cluster)
     cluster.kill("virginia")
@@ -545,11 +526,12 @@ def test_a_rolling_upgrade_makes_no_region_wait(new_cluster):
     assert waiting(cluster) == []
 
 
-def test_a_drain_that_expires_at_the_region_itself_is_no_loss(new_cluster):
+def test_a_drain_that_begins_and_ends_at_the_region_itself_is_no_loss(new_cluster):
     cluster = started(new_cluster, round_trip_s=0.4)
-    cluster.output("drain", "dublin", "--for", "10s", on="dublin")
+    cluster.output("drain", "dublin", on="dublin")
     cluster.until(lambda: dns_regions(cluster) == STANDBY, within_s=5)
-    cluster.until(lambda: dns_regions(cluster) == PRIMARY, within_s=15)
+    cluster.output("undrain", "dublin", on="dublin")
+    cluster.until(lambda: dns_regions(cluster) == PRIMARY, within_s=5)
 
 
 @pytest.mark.long
@@ -560,15 +542,10 @@ def test_an_edge_that_was_cut_off_alone_does_not_make_the_cluster_wait(
     new_cluster, kind, reaches_standby
 ):
     cluster = started(new_cluster, kind)
-    cluster.wait(CALM_S)
     unreachable = [*SITES[0], "redis-2", *([] if reaches_standby else ["virginia"])]
     with cut(cluster, ["edge-2"], unreachable):
-        cluster.wait(15)
-        assert dns_regions(cluster) == ["dublin", "virginia" if reaches_standby else "dublin"]
-    for _ in range(48):
-        assert cluster.resolve() == ["dublin"]
-        cluster.wait(0.25)
-    assert dns_regions(cluster) == PRIMARY
+        stays(cluster, PRIMARY, for_s=15)
+    stays(cluster, PRIMARY, for_s=12)
     assert waiting(cluster) == waiting(cluster, "edge-2") == []
 
 
@@ -613,12 +590,11 @@ def test_if_all_regions_wait_they_forward_to_the_one_that_dns_names(new_cluster)
     cluster.file("gslb.yaml").update(f"services/{NEAREST}", steering=["nearest"])
     use_node_keys(cluster)
     start(cluster)
-    cluster.wait(CALM_S + 2)
-    with cut(cluster, *SITES):
-        for _ in range(24):
-            dns_regions(cluster)
-            cluster.wait(0.25)
-    cluster.wait(30)
+    with cut(cluster, *SITES):  # two operators each drain the region that they can't reach
+        cluster.output("drain", "virginia", "--break-glass", "--reason", "a test")
+        cluster.output("drain", "dublin", "--break-glass", "--reason", "a test", on="edge-2")
+        cluster.wait(6)
+    cluster.wait(15)
     assert len(waiting(cluster)) == 2
     [last] = set(dns_regions(cluster))
     assert {serving_region(cluster, region) for region in cluster.topology.regions} == {last}
@@ -629,7 +605,6 @@ def test_a_failed_apply_names_the_hold_that_it_has_caused(new_cluster):
     cluster = with_bundles(new_cluster, canary="10s", region_count=2)
     configure(cluster, steering=["failover"], failback="manual", failover_delay="0s")
     start(cluster)
-    cluster.wait(CALM_S)
     for region in cluster.topology.regions:
         cluster.file(f"{region}.yaml").set("balancer/listen", ["0.0.0.0:8080"])
     output = cluster.output(*apply_command(cluster, "--accept", "port-closed"), exit_code=1)

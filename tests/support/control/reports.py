@@ -168,10 +168,8 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 }
             ],
         },
-        "health_changed_ms": now_ms,
         "failovers_in_s": {f"shop.example.com@{region}": 20},
         "lost_pools": [["shop.example.com", "web", now_ms, True]],
-        "service_uses": [["shop.example.com", now_ms, now_ms, now_ms, now_ms]],
         "problems": [
             [
                 "error_rate",

@@ -73,14 +73,18 @@ def _describe_tunnels(count: int) -> Iterator[str]:
 
 
 def _keeps_its_clients(region: str, services: Iterable[Service], status: Status) -> bool:
-    """Whether all services of a region are in their `failover_delay`, up to its default length."""
-    waited_s = (
-        service.failover_delay_s
-        - status.failovers_in_s.get(service_key(service.name, region), -math.inf)
-        for service in services
-        if not service.home and region in service.region_names  # a region name follows its users
-    )
-    return max(waited_s, default=math.inf) < FAILOVER_DELAY_S
+    """Whether all services of a region are in their `failover_delay`, up to its default length.
+
+    A service that stays after its delay counts, too, because it has a page of its own.
+    """
+
+    def waits(service: Service) -> bool:
+        left_s = status.failovers_in_s.get(service_key(service.name, region), -math.inf)
+        return not left_s or service.failover_delay_s - left_s < FAILOVER_DELAY_S
+
+    # A region name follows its users.
+    users = [one for one in services if not one.home and region in one.region_names]
+    return bool(users) and all(map(waits, users))
 
 
 def mass_failures(reasons: Mapping[str, str]) -> Iterator[Problem]:

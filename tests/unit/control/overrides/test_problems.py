@@ -4,7 +4,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from gslb.control.overrides.problems import failback_pending, forced_up, forgotten_overrides
+from gslb.control.failback.problems import failback_pending
+from gslb.control.overrides.problems import forced_up, forgotten_overrides
 from gslb.health.overrides import FAILBACK, Overrides
 from gslb.model import Status
 from tests.support.control.overrides import set_override

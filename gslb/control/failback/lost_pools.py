@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from gslb.balancer.routing.pool_services import PoolServices
 from gslb.balancer.self_report import usable_counts
-from gslb.control.overrides.models import LostPool
+from gslb.control.failback.models import LostPool
 from gslb.model import Plan, RegionStatus, Service, State, Status, service_key
 
 

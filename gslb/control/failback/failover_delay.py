@@ -12,7 +12,7 @@ and not for the time in which the checks already pass again, so that `fall` and 
 """
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 RECOVERY_RATE = 0.25
 # No more time counts at once, because this node may have been paused. By default, a failure is
@@ -20,23 +20,21 @@ RECOVERY_RATE = 0.25
 DETECTION_MAX_S = 15.0
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class FailureTimer:
-    """Adds up the recent failures of one service in one region."""
+    """The recent failures of one service in one region: `counted_s` of them at `counted_until`."""
 
-    _failed_s: float = 0.0  # at `_counted_until`
-    _counted_until: float = -math.inf
-    _is_failing: bool = False
+    counted_s: float = 0.0
+    counted_until: float = -math.inf
+    is_failing: bool = False
 
-    def observe(self, failing_since: float | None, delay_s: float, now: float) -> None:
-        """Count the time since the last call. `failing_since` is None while the region works."""
-        was_failing, self._is_failing = self._is_failing, failing_since is not None
+    def advanced(self, failing_since: float | None, delay_s: float, now: float) -> FailureTimer:
+        """Count the time until now. `failing_since` is None while the region works."""
         if failing_since is None:
-            return
-        began = self._counted_until if was_failing else max(failing_since, self._counted_until)
+            return replace(self, is_failing=False) if self.is_failing else self
+        began = self.counted_until if self.is_failing else max(failing_since, self.counted_until)
         began = min(now, max(began, now - DETECTION_MAX_S))
-        self._failed_s = min(delay_s, self.failed_s(began) + now - began)
-        self._counted_until = now
+        return FailureTimer(min(delay_s, self.failed_s(began) + now - began), now, is_failing=True)
 
     def failed_s(self, now: float) -> float:
-        return max(0.0, self._failed_s - RECOVERY_RATE * (now - self._counted_until))
+        return max(0.0, self.counted_s - RECOVERY_RATE * (now - self.counted_until))

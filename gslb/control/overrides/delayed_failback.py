@@ -1,6 +1,6 @@
 """Decides what stays drained after it has recovered, because of `failback: after 10m`.
 
-manual_failback.py has the rules for `manual`, which begin with the loss.
+control/failback/ has the rules for `manual`, which begin with the loss.
 """
 
 import math

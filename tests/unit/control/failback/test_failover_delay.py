@@ -2,7 +2,7 @@
 
 import pytest
 
-from gslb.control.overrides.failover_delay import DETECTION_MAX_S, FailureTimer
+from gslb.control.failback.failover_delay import DETECTION_MAX_S, FailureTimer
 
 
 def expires_at(is_failing, detection_s=0):
@@ -11,7 +11,7 @@ def expires_at(is_failing, detection_s=0):
     for now in range(3000):
         since = (now - 1 if since is None else since) if is_failing(now - 1) else None
         is_detected = since is not None and now - since >= detection_s
-        timer.observe(since if is_detected else None, 25, now)
+        timer = timer.advanced(since if is_detected else None, 25, now)
         if timer.failed_s(now) >= 25:
             return now
     return None
@@ -27,6 +27,6 @@ def test_four_healthy_seconds_take_one_off(down_s, up_s, expected, detection_s):
 
 def test_a_node_that_was_paused_must_see_the_failure_continue():
     timer = FailureTimer()
-    timer.observe(0, 25, now=1)
-    timer.observe(0, 25, now=100)
+    timer = timer.advanced(0, 25, now=1)
+    timer = timer.advanced(0, 25, now=100)
     assert timer.failed_s(100) == DETECTION_MAX_S

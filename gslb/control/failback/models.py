@@ -1,0 +1,69 @@
+"""What edges save of a manual failback, and what nodes report of it."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Annotated, NamedTuple
+
+from pydantic import Strict
+
+from gslb.common.lww_map import Stamp
+from gslb.common.report_fields import (
+    Count,
+    Entries,
+    Name,
+    ReportField,
+    Row,
+    UnixMilliseconds,
+    declare_field,
+)
+from gslb.health.overrides import Target
+
+FAILING_MAX = 1000  # the failing services with a manual failback in one report
+
+
+@dataclass(frozen=True, slots=True)
+class SavedServing:
+    """The state file `serving`. The holds are saved with the overrides.
+
+    Attributes:
+        regions: The regions that had the clients, by service.
+        epochs: `ServiceRecord.epoch`, by service.
+        taken_out: Each `service@region` in the state of that name.
+        vacated: Likewise.
+        seen_lost: Each `service@region` that the edge has seen fail.
+        edges: The edges that it has heard, if the configuration doesn't list them.
+        unproven: The targets of the provisional holds of 0.4.0 that had moved no client.
+    """
+
+    regions: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    epochs: Mapping[str, Stamp] = field(default_factory=dict)
+    taken_out: tuple[str, ...] = ()
+    vacated: tuple[str, ...] = ()
+    seen_lost: tuple[str, ...] = ()
+    edges: tuple[str, ...] = ()
+    unproven: tuple[str, ...] = ()
+
+
+class LostPool(NamedTuple):
+    """The pool that a service has lost most recently, and whether it has no other left."""
+
+    service: Name
+    pool: Name
+    since_ms: UnixMilliseconds
+    is_last: Annotated[bool, Strict()]
+
+
+# `Status.failovers_in_s` of an edge.
+FAILOVERS: ReportField[Mapping[str, int]] = declare_field(
+    "failovers_in_s",
+    Annotated[Mapping[Target, Count], Entries(FAILING_MAX)],
+    default={},
+    from_any_region=False,
+)
+# The services with a manual failback that lack servers at a region node: see lost_pools.py.
+LOST_POOLS: ReportField[tuple[LostPool, ...]] = declare_field(
+    "lost_pools",
+    Annotated[tuple[Row[LostPool], ...], Entries(FAILING_MAX)],
+    default=(),
+    from_any_region=True,
+)

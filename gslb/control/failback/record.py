@@ -1,0 +1,364 @@
+"""Follows which regions have the clients of a service with a manual failback, and begins holds.
+
+Each edge keeps one `ServiceRecord` for each such service, and calls `step` with each new Status
+before that is published. So the hold is set in the same evaluation that moves the clients:
+
+    SERVING ──lost──► FAILING ──the delay is over──► UNPROVEN ──proof.py──► HELD ──undrain──► IDLE
+       └─────drain──► DRAINED ──another one serves─► TAKEN_OUT ──expiry───► HELD
+
+A region is held only when its clients really go elsewhere, because its data is stale from then on.
+So neither an idle standby is held, nor a region whose clients have nowhere to go. But a standby is
+held if it is lost when its turn comes: otherwise it would take the clients from the next one later.
+
+The holds themselves are overrides, which all nodes share (control/overrides/holds.py). The record's
+*epoch* is the stamp of the newest override that it has seen for the service. It tells an override
+that has expired from one that an operator has ended, and whether a saved record is still true.
+"""
+
+import math
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from enum import Enum, auto
+from typing import NamedTuple
+
+from gslb.common.lww_map import Stamp
+from gslb.control.failback.failover_delay import FailureTimer
+from gslb.control.failback.proof import Doubt, Loss, doubt_of, never_reached
+from gslb.control.failback.stops import NO_EPOCH, Orders, Stop
+from gslb.control.overrides.holds import is_its_turn, is_replaced
+from gslb.model import RegionStatus, Service, State, Status
+from gslb.steering.standbys import regions_with_clients
+
+# After a time in which no region could serve, the clients stay where they were for this long.
+# Otherwise chance would decide which region is held after they have all restarted or failed together.
+RETURN_TOGETHER_S = 10.0
+# The shortest delay for a region that reports that it drains. If an operator has drained it there,
+# the override arrives by then, and must not be replaced.
+SELF_DRAIN_S = 5.0
+
+
+class Phase(Enum):
+    """The state of one region for one service."""
+
+    IDLE = auto()  # it has no clients
+    SERVING = auto()
+    UNCHECKED = auto()  # its health is unknown, and a standby must not win by answering sooner
+    FAILING = auto()  # it is lost, and its `failover_delay` runs
+    UNPROVEN = auto()  # the delay is over, but the fault may be this edge's own
+    NEVER_REACHED = auto()  # it is lost, but has never answered this edge (rule 36)
+    STRANDED = auto()  # it is lost, and no other region can take its clients
+    VACATED = auto()  # its clients left without a hold, as in a drill; it is held if it is lost
+    DRAINED = auto()  # an override stops it, but no other region has served its clients yet
+    TAKEN_OUT = auto()  # an override has moved its clients, and leaves a hold when it expires
+    HELD = auto()
+
+
+# In these, the region gets its clients although it isn't up: see "patience" in health/precedence.py.
+KEPT = frozenset({Phase.UNCHECKED, Phase.FAILING, Phase.UNPROVEN, Phase.NEVER_REACHED})
+WITH_CLIENTS = KEPT | {Phase.SERVING, Phase.STRANDED, Phase.DRAINED}
+
+
+@dataclass(frozen=True, slots=True)
+class RegionRecord:
+    """One region of a service.
+
+    Attributes:
+        timer: Its recent failures, while it has clients.
+        left_s: What is left of the delay, while it is FAILING.
+        doubt: Why it isn't held, while it is UNPROVEN, NEVER_REACHED or VACATED.
+        was_seen_lost: This edge has seen it fail, and has learned nothing since, as after a restart.
+    """
+
+    phase: Phase = Phase.IDLE
+    timer: FailureTimer = field(default_factory=FailureTimer)
+    left_s: float = 0.0
+    doubt: Doubt | None = None
+    was_seen_lost: bool = False
+
+
+_IDLE, _HELD = RegionRecord(), RegionRecord(Phase.HELD)
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceRecord:
+    """One service at one edge.
+
+    Attributes:
+        regions: By name. Those that are missing are IDLE.
+        is_current: False until the first step after a start, or after the service was added.
+        unserved_at: When no region could serve it last.
+    """
+
+    regions: Mapping[str, RegionRecord] = field(default_factory=dict)
+    epoch: Stamp | None = None
+    is_current: bool = False
+    unserved_at: float = -math.inf
+
+    def of(self, region: str) -> RegionRecord:
+        return self.regions.get(region, _IDLE)
+
+    def in_phases(self, phases: Collection[Phase]) -> tuple[str, ...]:
+        return tuple(name for name, one in self.regions.items() if one.phase in phases)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Sighting:
+    """What an edge sees of one service now. All keys are names of regions.
+
+    Attributes:
+        status: With the overrides and `held`, but without patience.
+        losses: For each region that `is_lost` in that Status.
+        unknown: The regions of which this edge knows only silence since its start (rule 36).
+        kept_elsewhere: The lost regions that still have their clients at another edge.
+        is_isolated: This edge reaches no region, so the states are only the last known ones.
+    """
+
+    status: Status
+    orders: Mapping[str, Orders]
+    losses: Mapping[str, Loss] = field(default_factory=dict)
+    unknown: Collection[str] = ()
+    kept_elsewhere: Collection[str] = ()
+    is_isolated: bool = False
+
+
+class NewHold(NamedTuple):
+    """A region to hold. `continues` is its epoch if an override expires; None after a failure."""
+
+    region: str
+    continues: Stamp | None = None
+
+
+def step(
+    service: Service, record: ServiceRecord, seen: Sighting, now: float
+) -> tuple[ServiceRecord, list[NewHold]]:
+    """Return the next record, and the holds that the caller must set before the clients move."""
+    turn = _Turn(service, record if record.is_current else _caught_up(service, record, seen), seen)
+    turn.follow_overrides()
+    turn.time_failures(now)
+    turn.decide_losses(now)
+    turn.hand_over(now)
+    regions = {name: one for name, one in turn.regions.items() if one != _IDLE}
+    return ServiceRecord(regions, _epoch(seen), True, turn.unserved_at), turn.holds
+
+
+def _epoch(seen: Sighting) -> Stamp:
+    return max((orders.epoch for orders in seen.orders.values()), default=NO_EPOCH)
+
+
+def _is_unchanged(record: ServiceRecord, orders: Orders) -> bool:
+    """Whether nobody has set or removed an override of this region since the record was made."""
+    return record.epoch is not None and orders.epoch <= record.epoch
+
+
+def _caught_up(service: Service, record: ServiceRecord, seen: Sighting) -> ServiceRecord:
+    """Correct a record that is new, or was saved before the last change of the overrides.
+
+    The clients then belong to the first region that isn't held, even if that isn't up yet: what they
+    write to the standby would be missing there. Of several active regions, one may just start late.
+    """
+    if record.epoch == _epoch(seen):
+        return record
+    usual = _usual(service, seen.status, seen.status.held.get(service.name, ()))
+    regions = {
+        name: one
+        for name, one in record.regions.items()
+        if name in usual or one.phase not in WITH_CLIENTS
+        if name in seen.orders
+        if one.phase not in {Phase.TAKEN_OUT, Phase.HELD}
+        or _is_unchanged(record, seen.orders[name])
+    }
+    if len(usual) == 1:
+        regions.setdefault(usual[0], RegionRecord(Phase.SERVING))
+    return replace(record, regions=regions)
+
+
+def _takers(
+    service: Service, status: Status, held: Collection[str], kept: Collection[str] = ()
+) -> list[str]:
+    """Return the regions that get the clients, if those in `kept` count as up."""
+    regions = [one for one in service.regions if one.name not in held]
+    if kept:
+        states = {one.name: each for one in regions if (each := status.of(service.name, one.name))}
+        for name in states.keys() & kept:
+            states[name] = RegionStatus(State.UP, traffic_weight=states[name].traffic_weight)
+        status = Status(regions=states)
+    return [region.name for region in regions_with_clients(service, regions, status)]
+
+
+def _usual(service: Service, status: Status, held: Collection[str]) -> list[str]:
+    """Return the regions that get the clients as long as no further one is held."""
+    manual = list(filter(service.has_manual_failback_in, service.region_names))
+    return _takers(service, status, held, kept=manual)
+
+
+class _Turn:
+    """The intermediate results of one `step`, whose four parts run in the order of these methods."""
+
+    def __init__(self, service: Service, record: ServiceRecord, seen: Sighting) -> None:
+        self._service = service
+        self._record = record
+        self._seen = seen
+        self._held = set(seen.status.held.get(service.name, ()))
+        self.regions = {region.name: record.of(region.name) for region in service.regions}
+        self.holds: list[NewHold] = []
+        self.unserved_at = record.unserved_at
+
+    def follow_overrides(self) -> None:
+        """Apply the commands of operators, the holds of other edges, and expiries."""
+        for name in filter(self._service.has_manual_failback_in, self.regions):
+            orders, before = self._seen.orders[name], self.regions[name].phase
+            if orders.stop is Stop.HOLD:
+                self.regions[name] = _HELD
+            elif orders.stop is not Stop.NONE:
+                phase = self._phase_while_stopped(name, before, orders.stop)
+                if phase is not before:
+                    self.regions[name] = RegionRecord(phase)
+                if phase is Phase.TAKEN_OUT and orders.stop is Stop.EXPIRING:
+                    self._hold(name, orders.epoch)
+            elif before is Phase.TAKEN_OUT and _is_unchanged(self._record, orders):
+                self._hold(name, orders.epoch)  # it has expired while this edge was away
+            elif before in {Phase.TAKEN_OUT, Phase.HELD}:
+                # If it is still lost, the operator wants its clients back once it has recovered.
+                self.regions[name] = _IDLE
+
+    def _phase_while_stopped(self, name: str, before: Phase, stop: Stop) -> Phase:
+        arguments = self._service, name, self._held, self._seen.status
+        if not is_its_turn(*arguments):
+            return Phase.IDLE
+        if stop is Stop.LEASE:
+            return Phase.VACATED
+        if name not in self._held and name in self._takers():  # the weight 0, as a last resort
+            return before if before in WITH_CLIENTS else Phase.SERVING
+        if before in {Phase.TAKEN_OUT, Phase.HELD} or is_replaced(*arguments):
+            return Phase.TAKEN_OUT
+        return Phase.DRAINED if name in self._held else before
+
+    def time_failures(self, now: float) -> None:
+        """Give each region with clients the phase that its own health calls for."""
+        seen = self._seen
+        for name in (one for one in self.regions if one not in self._held):
+            before, loss = self.regions[name], seen.losses.get(name)
+            is_manual = self._service.has_manual_failback_in(name)
+            if is_manual and before.phase in {Phase.IDLE, Phase.VACATED} and self._is_in_use(name):
+                before = _IDLE
+            elif before.phase not in WITH_CLIENTS:
+                continue
+            if is_manual:
+                self.regions[name] = self._timed(name, before, loss, now)
+            else:
+                self.regions[name] = RegionRecord(Phase.STRANDED if loss else Phase.SERVING)
+
+    def _is_in_use(self, name: str) -> bool:
+        """Whether another edge sends clients to a lost region. This one must then do the same."""
+        loss = self._seen.losses.get(name)
+        if loss is None or not (loss.is_disputed or name in self._seen.kept_elsewhere):
+            return False
+        return name in _usual(self._service, self._seen.status, self._held)
+
+    def _timed(
+        self, name: str, before: RegionRecord, loss: Loss | None, now: float
+    ) -> RegionRecord:
+        is_unknown = name in self._seen.unknown
+        was_seen_lost = before.was_seen_lost if is_unknown else loss is not None
+        if loss is not None and not was_seen_lost:
+            return RegionRecord(Phase.NEVER_REACHED, doubt=never_reached(loss))
+        states = {one: self._state(one) for one in self.regions}
+        delay_s = self._service.failover_delay_s
+        if states[name] is State.DRAINING:
+            delay_s = max(delay_s, SELF_DRAIN_S)
+        timer = before.timer.advanced(loss.failing_since if loss else None, delay_s, now)
+        left_s = delay_s - timer.failed_s(now)
+        if loss is None:
+            is_outranked = states[name] is State.UNKNOWN and State.UP in states.values()
+            phase = Phase.UNCHECKED if is_outranked else Phase.SERVING
+            return RegionRecord(phase, timer, was_seen_lost=was_seen_lost)
+        if left_s > 0 and before.phase is not Phase.UNPROVEN:
+            return RegionRecord(Phase.FAILING, timer, left_s, was_seen_lost=True)
+        return RegionRecord(Phase.UNPROVEN, timer, doubt=doubt_of(loss, now), was_seen_lost=True)
+
+    def decide_losses(self, now: float) -> None:
+        """Hold the lost regions whose delay is over, if that is proven and another can serve."""
+        with_clients = self._in(WITH_CLIENTS - {Phase.DRAINED})
+        unreached = self._in({Phase.NEVER_REACHED, Phase.UNCHECKED})
+        lost = [
+            name for name in with_clients if name in self._seen.losses and name not in unreached
+        ]
+        has_taker = not self._seen.is_isolated and bool(self._takers(unreached))
+        if with_clients and not has_taker:
+            self.unserved_at = now
+        must_stay = now - self.unserved_at < RETURN_TOGETHER_S
+        for name in lost:
+            one = self.regions[name]
+            if name not in self._takers(with_clients):
+                self.regions[name] = _IDLE  # another region would have them even if it were up
+            elif must_stay:
+                self.regions[name] = replace(one, phase=Phase.STRANDED, doubt=None)
+            elif not self._service.has_manual_failback_in(name):
+                self.regions[name] = _IDLE
+            elif one.phase is Phase.UNPROVEN and one.doubt is None:
+                self._hold(name)
+
+        for name in set(self._in({Phase.VACATED})) - self._held:
+            loss = self._seen.losses.get(name)
+            if loss is None or name not in self._takers([name]):
+                if self._state(name) is not State.UNKNOWN:
+                    self.regions[name] = _IDLE
+            elif has_taker and (doubt := doubt_of(loss, now)) is None:
+                self._hold(name)
+            elif has_taker:
+                self.regions[name] = RegionRecord(Phase.VACATED, doubt=doubt)
+
+    def hand_over(self, now: float) -> None:
+        """Note which regions have the clients now, and hold the standbys that miss their turn."""
+        if self._seen.is_isolated or self._in({Phase.STRANDED}):
+            return
+        had_clients = set(self._record.in_phases(WITH_CLIENTS))
+        takers = self._takers(self._in(KEPT))
+        is_known = any(self._state(name) is not State.UNKNOWN for name in takers)
+        if (had_clients or self._held) and is_known and had_clients.isdisjoint(takers):
+            for name in self._passed_over(had_clients, takers):
+                if doubt := doubt_of(self._seen.losses[name], now):
+                    self.regions[name] = RegionRecord(
+                        Phase.UNPROVEN, doubt=doubt, was_seen_lost=True
+                    )
+                else:
+                    self._hold(name)
+            takers = self._takers(self._in(KEPT))
+        for name in self.regions.keys() - self._held if takers else ():
+            phase = self.regions[name].phase
+            if name not in takers and phase in WITH_CLIENTS:
+                self.regions[name] = _IDLE
+            # A standby whose health is unknown was perhaps never up.
+            elif name in takers and phase is Phase.IDLE and self._state(name) is not State.UNKNOWN:
+                self.regions[name] = RegionRecord(Phase.SERVING)
+
+    def _passed_over(self, had_clients: Collection[str], takers: Collection[str]) -> Iterator[str]:
+        """Yield the lost standbys that would take all clients from `takers` if they recovered.
+
+        They come in the order of their turns, which end with one that the caller doesn't hold.
+        """
+        waiting = [
+            name
+            for name in self._in({Phase.IDLE})
+            if name in self._seen.losses and name not in {*had_clients, *self._held}
+            if self._service.has_manual_failback_in(name)
+            if set(takers).isdisjoint(self._takers([name]))
+        ]
+        while turn := [one for one in self._takers([*waiting, *self._in(KEPT)]) if one in waiting]:
+            yield from turn
+            waiting = [name for name in waiting if name not in turn]
+
+    def _hold(self, name: str, continues: Stamp | None = None) -> None:
+        self.regions[name] = _HELD
+        self._held.add(name)
+        self.holds.append(NewHold(name, continues))
+
+    def _takers(self, kept: Collection[str] = ()) -> list[str]:
+        return _takers(self._service, self._seen.status, self._held, kept)
+
+    def _in(self, phases: Collection[Phase]) -> list[str]:
+        return [name for name, one in self.regions.items() if one.phase in phases]
+
+    def _state(self, name: str) -> State | None:
+        health = self._seen.status.of(self._service.name, name)
+        return health.state if health else None

@@ -1,0 +1,73 @@
+"""Reads from the overrides what record.py needs: which one stops a region, and when that ends."""
+
+from collections.abc import Collection, Iterable
+from enum import Enum, auto
+from typing import NamedTuple
+
+from gslb.common.lww_map import Stamp
+from gslb.control.overrides.holds import HoldIndex
+from gslb.health.overrides import Hold, Override, OverrideIndex, ServicePause
+from gslb.model import Service, service_key
+
+# An edge sets the hold this long before an override expires. Otherwise the region's nodes, which
+# notice the expiry by themselves, would serve some requests before the hold has reached them.
+EXPIRY_LEAD_MS = 3000
+NO_EPOCH: Stamp = (0, 0, "")
+
+
+class Stop(Enum):
+    """The kind of override that keeps all clients of a service from a region."""
+
+    NONE = auto()
+    HOLD = auto()
+    LEASE = auto()  # that of a drill
+    LASTING = auto()  # a drain, `force down` or the weight 0
+    EXPIRING = auto()  # the same, in its last moments
+
+
+class Orders(NamedTuple):
+    """What the overrides say about a service in a region.
+
+    Attributes:
+        epoch: The stamp of the newest entry for it, including tombstones. An expiry doesn't change it.
+        is_regional: Whether that entry is for the whole region.
+    """
+
+    stop: Stop = Stop.NONE
+    epoch: Stamp = NO_EPOCH
+    is_regional: bool = False
+
+
+def read_orders(
+    services: Iterable[Service], entries: Collection[Override], now_ms: int
+) -> dict[str, dict[str, Orders]]:
+    """Return the orders by service and region, given all entries of the map of overrides."""
+    known = sorted(
+        (one for one in entries if not (one.parsed_target.pool or isinstance(one, ServicePause))),
+        key=lambda one: one.stamp,
+    )
+    newest = OverrideIndex(known)
+    present = HoldIndex([one for one in known if one.is_active(now_ms)])
+    soon = HoldIndex([one for one in known if one.is_active(now_ms + EXPIRY_LEAD_MS)])
+
+    def stop(service: str, region: str) -> Stop:
+        override = present.of(service, region)
+        if override is None:
+            return Stop.NONE
+        if isinstance(override, Hold):
+            return Stop.HOLD
+        if override.lease_id:
+            return Stop.LEASE
+        return Stop.LASTING if soon.of(service, region) else Stop.EXPIRING
+
+    def orders(service: str, region: str) -> Orders:
+        found = filter(None, map(newest.latest, (service_key(service, region), region)))
+        last = max(found, key=lambda one: one.stamp, default=None)
+        if last is None:
+            return Orders()
+        return Orders(stop(service, region), last.stamp, not last.parsed_target.service)
+
+    return {
+        service.name: {region.name: orders(service.name, region.name) for region in service.regions}
+        for service in services
+    }

@@ -1,0 +1,112 @@
+"""With a manual failback, no timer sends writes back to the primary (rule 34)."""
+
+import pytest
+
+from tests.simulation.active_passive import PRIMARY, STANDBY, cut, stays, waiting
+from tests.simulation.helpers import (
+    RETURN_S,
+    SPREAD_S,
+    configure,
+    dns_regions,
+    share_cookie_key,
+    start,
+)
+from tests.simulation.http_clients import request
+from tests.simulation.trace import NEAREST
+from tests.simulation.witness import WITNESS
+
+TARGET = f"{NEAREST}@dublin"
+long = pytest.mark.long
+
+
+def started(new_cluster, **others):
+    cluster = new_cluster(edge_count=2, store_count=2, servers_per_region=1)
+    configure(cluster, steering=["failover"], failback="manual")
+    cluster.file("gslb.yaml").update("services", **others)
+    share_cookie_key(cluster)
+    start(cluster)
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("command", "release"),
+    [
+        pytest.param("drain dublin", "dublin", marks=pytest.mark.rule(34)),
+        pytest.param(f"override force down {TARGET}", TARGET, marks=long),
+        pytest.param("override weight dublin 0", "dublin", marks=long),
+    ],
+)
+def test_an_override_that_has_moved_clients_leaves_a_hold_and_says_so(
+    new_cluster, command, release
+):
+    other = {"regions": ["dublin", "virginia"], "steering": ["failover"]}
+    cluster = started(new_cluster, **{"other.example.com": other})
+    output = " ".join(cluster.output(*command.split(), "--for", "8s").split())
+    assert f"The clients of {NEAREST} won't return when this expires" in output
+    assert f"`gslb undrain {release}`" in output
+    cluster.wait(SPREAD_S)
+    for _ in range(50):  # not even for a moment
+        assert request(cluster, "dublin", "POST").body == b"virginia-web-1"
+        stays(cluster, STANDBY, for_s=0.25)
+    assert waiting(cluster) == [TARGET]
+    assert request(cluster, "dublin", Host="other.example.com").body == b"dublin-web-1"
+    cluster.output("undrain", release)
+    cluster.until(lambda: dns_regions(cluster) == PRIMARY, RETURN_S)
+
+
+def test_the_drain_of_an_idle_standby_just_expires(new_cluster):
+    cluster = started(new_cluster)
+    assert "won't return" not in cluster.output("drain", "virginia", "--for", "4s")
+    cluster.wait(6)
+    assert waiting(cluster) == []
+
+
+@pytest.mark.parametrize(
+    ("command", "end"),
+    [
+        ("drain dublin", "undrain dublin"),
+        pytest.param("override weight dublin 0", "override weight dublin auto", marks=long),
+    ],
+)
+def test_an_edge_that_has_missed_the_undrain_moves_nobody_at_the_expiry(new_cluster, command, end):
+    cluster = started(new_cluster)
+    cluster.output(*command.split(), "--for", "10s")
+    cluster.wait(SPREAD_S)
+    with cut(cluster, ["edge-2"], ["redis", "redis-2", WITNESS]):
+        cluster.output(*end.split())
+        cluster.wait(10)
+        assert waiting(cluster, "edge-2") == [TARGET]
+    for _ in range(40):
+        assert cluster.resolve() == ["dublin"]
+        cluster.wait(0.25)
+    assert dns_regions(cluster) == PRIMARY
+
+
+@long
+def test_the_hold_begins_although_the_edges_were_away_at_the_expiry(new_cluster):
+    cluster = started(new_cluster)
+    cluster.output("drain", "dublin", "--for", "8s")
+    cluster.wait(SPREAD_S)
+    cluster.kill("edge-1", "edge-2")
+    cluster.wait(10)
+    cluster.start("edge-1")
+    assert cluster.until(cluster.resolve, within_s=12, poll_s=0.05) == ["virginia"]
+
+
+@long
+def test_more_services_than_the_map_has_room_for_are_all_held(new_cluster):
+    manual = {"regions": ["dublin", "virginia"], "steering": ["failover"], "failback": "manual"}
+    cluster = started(new_cluster, **{f"s{n}.example.com": manual for n in range(110)})
+    cluster.output("drain", "dublin", "--for", "5s")
+    cluster.wait(7)
+    assert waiting(cluster) == ["dublin"]
+
+
+def test_a_second_drain_does_not_shorten_the_first(new_cluster):
+    cluster = new_cluster(servers_per_region=1)
+    configure(cluster, steering=["failover"])
+    start(cluster)
+    cluster.output("drain", "dublin", "--reason", "disks")
+    assert "stays out until it is removed" in cluster.output("drain", "dublin", "--for", "2s")
+    cluster.wait(3)
+    assert cluster.resolve() == ["virginia"]
