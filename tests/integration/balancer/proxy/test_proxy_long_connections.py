@@ -42,6 +42,7 @@ TUNNELS = {"websocket": "1012", "tunnel": "closed"}
 STREAMS = {"events": "closed", "events-without-head": "closed"}
 STREAMS |= {kind: "UNAVAILABLE" for kind in GRPC_KINDS if kind != "unary"}
 UNARY = {"unary": "UNAVAILABLE"}
+SILENT = UNARY | {"long-poll": "closed"}  # they look like subscriptions before their first message
 
 
 def led_by(region):
@@ -52,6 +53,8 @@ def led_by(region):
 NO_SERVERS = {"web/s": State.DOWN, "grpc/s": State.DOWN}
 END_OF_DRAIN = {"draining": True, "session_share": 0.0}  # `force down` begins with it
 LEADER_SERVICE = {"steering": ["leader"], "check": {"type": "http", "path": "/primary"}}
+FOR_STREAMS = {"route_timeouts": {"slow": "1h", "first_byte": "1h", "idle": "1h"}}
+FOR_SLOW_CALLS = {"route_timeouts": {"slow": "10m", "first_byte": "10m"}}
 
 # What eu learns, and whether long connections then leave it.
 TABLE = {
@@ -73,7 +76,7 @@ class Clients(GrpcCluster):
 
     now = 1000.0
 
-    async def begin(self, **service):
+    async def begin(self, route_timeouts=(), **service):
         self.accepted = {name: [] for name in self.ports}
         self.writers, self.ended = {}, {}
         self.exits = contextlib.AsyncExitStack()
@@ -84,6 +87,7 @@ class Clients(GrpcCluster):
         }
         pools["grpc"]["http2"] = True
         routes = [{"match": {"path": "/a.B/*"}, "pool": "grpc"}, {"match": {}, "pool": "web"}]
+        routes = [route | {"timeouts": dict(route_timeouts)} for route in routes]
         timeouts = {"idle": "1h", "first_byte": "1h"}
         await self.run(
             clock=lambda: self.now,
@@ -193,6 +197,21 @@ async def test_each_kind_of_connection_leaves_or_stays(clients, event, at):
     await clients.advance(1, in_the_end | UNARY if must_leave else {})
 
 
+@pytest.mark.rule(27, 34)
+@pytest.mark.parametrize("clients", [FOR_STREAMS], indirect=True)
+@pytest.mark.parametrize("event", TABLE)
+async def test_on_a_route_for_streams_those_without_a_response_leave_too(clients, event):
+    status, must_leave = TABLE[event]
+    await clients.open_all("eu")
+    clients.region_sees("eu", **status)
+
+    at_once, in_the_end = (TUNNELS, TUNNELS | STREAMS | SILENT) if must_leave else ({}, {})
+    await clients.advance(0, at_once)
+    await clients.advance(FINISH_S - 1, at_once)
+    await clients.advance(1, in_the_end)
+    await clients.advance(RESPONSE_WAIT_S, in_the_end)
+
+
 @pytest.mark.parametrize("clients", [LEADER_SERVICE], indirect=True)
 async def test_a_region_ends_what_it_has_forwarded_to_a_former_leader(clients):
     clients.region_sees("us", **led_by("eu"))
@@ -227,6 +246,7 @@ async def test_a_call_can_finish_in_its_time(clients):
     await clients.advance(0, TUNNELS | {"server-stream": "0"})
 
 
+@pytest.mark.parametrize("clients", [{}, FOR_SLOW_CALLS], indirect=True)
 @pytest.mark.parametrize("status", [led_by("us"), END_OF_DRAIN])
 async def test_a_slow_unary_call_finishes(clients, status):
     await clients.open_all("eu")
