@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
+from gslb.balancer.depleted_splits import depleted_splits
 from gslb.balancer.passive_health import GroupWindows, PassiveHealth
 from gslb.balancer.pool_settings import PoolSettings, SpilloverScope
 from gslb.balancer.self_report import checked_capacity
@@ -87,6 +88,7 @@ class NodeSpillover:
         spills: Those that move clients, other than for a trial, or retry many requests elsewhere.
         stays: Those whose clients get errors here, and aren't moved. Their service is known.
         full_regions: `Status.full_regions`.
+        lost: Those of `depleted_splits`. They are reported as full, and may have no controller.
     """
 
     def __init__(self, health: PassiveHealth) -> None:
@@ -95,6 +97,7 @@ class NodeSpillover:
         self.spills: dict[ServicePool, Spill] = {}
         self.stays: dict[ServicePool, Stay] = {}
         self.full_regions: dict[ServicePool, frozenset[str]] = {}
+        self.lost: set[ServicePool] = set()
         self._saturated_updates: dict[str, int] = {}  # in a row, by pool
         # By service and pool, and when they were counted: see `_is_major`.
         self._requests = defaultdict[str, Counter[str]](Counter)
@@ -126,6 +129,12 @@ class NodeSpillover:
         pool_spillover = {}
         self.spills = {}
         self.stays = {}
+        self.lost = {
+            ServicePool(service, pool)
+            for split in depleted_splits(self._settings.plan, cluster.status)
+            for service in split.services
+            for pool in split.lost
+        }
         self.full_regions = self._find_full_regions(cluster)
         for key, controller in self.controllers.items():
             here = self.health.here(key)
@@ -163,11 +172,8 @@ class NodeSpillover:
 
         self._note_stalls(cluster)
         full_pools = self._find_full_pools(cluster.saturated, now)
-        for key in self.controllers:
-            if key.pool in full_pools:
-                pool_spillover[key] = replace(
-                    pool_spillover.get(key, PoolSpillover()), is_full=True
-                )
+        for key in sorted(self.lost.union(k for k in self.controllers if k.pool in full_pools)):
+            pool_spillover[key] = replace(pool_spillover.get(key, PoolSpillover()), is_full=True)
         return pool_spillover
 
     def _note_stalls(self, cluster: ClusterEvidence) -> None:
@@ -215,10 +221,11 @@ class NodeSpillover:
         for region, by_service in cluster.reports.items():
             if not any(report.is_full for reports in by_service.values() for report in reports):
                 continue  # there may be thousands of services
-            for key in self.controllers:
+            for key in self.controllers.keys() | self.lost:
                 scope = self._settings.scope_of(key)
                 reports = self._counterparts(key.pool, scope, region, cluster)
-                if region in scope.regions and any(report.is_full for report in reports):
+                is_destination = region in scope.regions or key in self.lost
+                if is_destination and any(report.is_full for report in reports):
                     full[key] |= {region}
         return dict(full)
 

@@ -198,7 +198,8 @@ def _configure_region(scenario: Disturbance, file: ConfigFile) -> None:
         route["limits"] = ["work"]
     if scenario.canary:
         balancer["pools"]["canary"] = copy.deepcopy(pool) | {"servers": [pool["servers"].pop(0)]}
-        balancer["routes"] = [{"match": {}, "pools": {"web": 50, "canary": 50}}]
+        weights = {"web": 100 - scenario.canary_weight, "canary": scenario.canary_weight}
+        balancer["routes"] = [{"match": {}, "pools": weights}]
     file.write(settings)
 
 

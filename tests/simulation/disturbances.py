@@ -164,6 +164,7 @@ class Disturbance:
         max_connections: That of each server.
         concurrency: The limit of the route.
         canary: Whether the first server is in a pool of its own, which gets half of the requests.
+        canary_weight: The percentage that this pool gets instead. With 90, the others are the canary.
         backups: So many of a region's `servers`, the last ones, have a lower priority.
         control: Whether gslb does nothing, because the pools have no checks and no spillover.
         usual_s: How long a page takes without the fault.
@@ -223,6 +224,7 @@ class Disturbance:
     max_connections: int = 0
     concurrency: int = 0
     canary: bool = False
+    canary_weight: int = 50
     backups: int = 0
     control: bool = False
     usual_s: float = COST_S

@@ -97,6 +97,7 @@ TRANSITIONS: Mapping[PlacementState, Sequence[tuple[PlacementState, str]]] = {
         (OFFERED, f"{_LEAVES_IN_DRAIN}, but its Host names neither a service nor this region"),
         (EVACUATED, _LEAVES_IN_DRAIN),
         (MOVED, "the request is free, and spillover takes its client"),
+        (MOVED, "the request is free, its pool is lost, and the rest of its split is too small"),
         (
             PARKED,
             "the request was parked before, here or elsewhere, and a concurrency limit is full",
@@ -174,7 +175,8 @@ class RequestHistory(NamedTuple):
     Attributes:
         wait: The timeout that all waits of the request share; None before the first wait.
         has_passed_limits: The rate limits have counted the request before it was parked.
-        is_rate_counted: They have counted it before it was parked, or before its login.
+        is_rate_counted: They have counted it before it was parked, before its login, or before it left
+            a lost pool.
         was_received: A server had received the request before it was forwarded or parked.
         was_turned_back: The request has come back from OFFERED or MOVED.
         copy: The request's copy in another region. A request gets at most one copy.

@@ -14,6 +14,7 @@ from gslb.balancer.proxy.auth.logins import Logins, add_cookies
 from gslb.balancer.proxy.bodies.body_limit import BodyLimit
 from gslb.balancer.proxy.exchange import (
     CompiledRoute,
+    Forward,
     HttpExchange,
     OwnResponse,
     Refusal,
@@ -23,7 +24,7 @@ from gslb.balancer.proxy.exchange import (
     Verdict,
 )
 from gslb.balancer.proxy.limiter import Limiter
-from gslb.balancer.proxy.regions.destinations import ForDrain, ForFailback
+from gslb.balancer.proxy.regions.destinations import ForDrain, ForFailback, ForSplit
 from gslb.balancer.proxy.regions.primary import PrimaryGate
 from gslb.balancer.proxy.regions.region_failover import RegionFailover
 from gslb.balancer.proxy.regions.spillover import SpilloverForwarder
@@ -51,7 +52,7 @@ from gslb.balancer.routing.rewrite import (
     own_response_edits,
 )
 from gslb.balancer.routing.router import Router
-from gslb.balancer.routing.split import TrafficSplitter
+from gslb.balancer.routing.split import TrafficSplitter, is_depleted
 from gslb.balancer.sessions.stickiness import CookieStickiness, RemoteSession
 from gslb.errors import HttpError
 from gslb.http.client_address import NOBODY, client_key, parse_address
@@ -364,13 +365,38 @@ class Rules:
         exchange: HttpExchange,
     ) -> Verdict | None:
         """Choose one of the route's pools, and apply its limits."""
-        exchange.pool_chosen(self._sticky.choose_split_pool(split, exchange))
+        if exchange.placement.history.is_rate_counted:
+            exchange.route_limits_passed()
+        assigned, serving = self._sticky.choose_split_pool(split, exchange)
+        if assigned is not serving:
+            exchange.pool_chosen(assigned)
+            if (forward := self.leave_lost_pool(exchange)) is not None:
+                return forward
+        exchange.pool_chosen(serving)
         if (forward := self._spillover.move(exchange)) is not None:
             return forward
         for step in pool_steps.get(exchange.pool.name, ()):
             if (verdict := step(exchange)) is not None:
                 return verdict
         return None
+
+    def leave_lost_pool(self, exchange: HttpExchange) -> Forward | None:
+        """Forward a request whose pool is lost, if the rest of its split is too small to take over.
+
+        That rest is the last resort: it gets the request if this returns None, or if it comes back.
+        """
+        split = exchange.route.actions.split if exchange.route.actions else None
+        # A login that is tied to its connection would be lost.
+        if split is None or exchange.request.private is not None:
+            return None
+        # A reload may have removed a pool while the request waited for the lookup of its session.
+        lost = {name for name in split.pools if name not in self.pools or self.pools[name].is_lost}
+        if exchange.pool.name not in lost or not is_depleted(split.weights, lost):
+            return None
+        forward = self._failover.move(exchange, ForSplit(exchange.pool.name), keeps_session=False)
+        if forward is not None:
+            exchange.rates_counted()
+        return forward
 
 
 def _has_slots(pools: Iterable[ProxyPool]) -> bool:

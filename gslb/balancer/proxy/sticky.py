@@ -79,27 +79,37 @@ class StickySessions:
 
     def choose_split_pool(
         self, split: TrafficSplitter, request: Request, *, may_forward: bool = True
-    ) -> ProxyPool:
-        """Return the pool of the request's session, or else the split's first usable choice."""
-        name = self._pool_of_session(split, request, may_forward=may_forward)
-        if name is not None:
-            return self._pools[name]
+    ) -> tuple[ProxyPool, ProxyPool]:
+        """Return the pool to which a request is assigned, and the one that can serve it here.
 
-        pools = [self._pools[name] for name in split.order(request)]
+        The first is that of its session, or else the split's first choice. If that has no server,
+        the second is the split's first usable choice.
+        """
+        name, goes_on = self._pool_of_session(split, request, may_forward=may_forward)
+        if goes_on:
+            pool = self._pools[name]
+            return pool, pool
+
+        order = split.order(request)
+        first = self._pools[next(order)]
+        assigned = self._pools[name] if name else first
+        if _is_reachable(first):
+            return assigned, first
+        pools = [first, *(self._pools[name] for name in order)]
         usable = [pool for pool in pools if self._serves(pool, split)] or pools
-        # Don't wait for the health checks of a pool whose servers all refuse connections.
-        reachable = (pool for pool in usable if len(pool.state.suspects) < pool.state.usable)
-        return next(reachable, usable[0])
+        return assigned, next(filter(_is_reachable, usable), usable[0])
 
     def _pool_of_session(
         self, split: TrafficSplitter, request: Request, *, may_forward: bool = True
-    ) -> str | None:
-        """Return the pool of a split in which the request has a cookie session that can go on.
+    ) -> tuple[str, bool]:
+        """Return the pool of a split in which the request has a cookie session, or else "".
+
+        The second value says whether that session can go on. One that can is preferred.
 
         A client that had to leave a pool still has its cookie, so the newest cookie wins. One that
         another route may have set says less about the split, and comes last.
         """
-        ranks: dict[str, tuple[bool, int]] = {}
+        ranks: dict[str, tuple[bool, bool, int]] = {}
         for name in (*split.pools, *split.unweighted):
             pool = self._pools[name]
             if pool.stickiness is None:
@@ -110,9 +120,14 @@ class StickySessions:
 
             # Another region has its own weights and servers.
             is_away = pool.stickiness.forwards and session.region != self._runtime.balancer.region
-            if (is_away and may_forward) or (name in split.pools and self._serves(pool, split)):
-                ranks[name] = (name not in self._pools_with_own_route, session.issued)
-        return max(ranks, key=ranks.__getitem__, default=None)
+            has_weight = name in split.pools
+            goes_on = (is_away and may_forward) or (has_weight and self._serves(pool, split))
+            if goes_on or has_weight:
+                ranks[name] = (goes_on, name not in self._pools_with_own_route, session.issued)
+        if not ranks:
+            return "", False
+        name = max(ranks, key=ranks.__getitem__)
+        return name, ranks[name][0]
 
     def _serves(self, pool: ProxyPool, split: TrafficSplitter) -> bool:
         """Whether a pool of a split has usable servers, or fails open while none of them has any."""
@@ -171,7 +186,8 @@ class StickySessions:
             split = exchange.route.actions.split
         # A reload may have removed a pool while the request was in another region.
         if split is not None and self._pools.keys() >= {*split.pools, *split.unweighted}:
-            exchange.pool_chosen(self.choose_split_pool(split, exchange, may_forward=False))
+            _, serving = self.choose_split_pool(split, exchange, may_forward=False)
+            exchange.pool_chosen(serving)
 
         pool = exchange.pool
         stickiness = pool.stickiness
@@ -272,8 +288,9 @@ class StickySessions:
         # In a split, only the session that would serve the request counts.
         names = route.config.pools
         split = route.actions.split if route.actions is not None else None
-        if split is not None and (current := self._pool_of_session(split, request)):
-            names = (current,)
+        if split is not None:
+            current, goes_on = self._pool_of_session(split, request)
+            names = (current,) if goes_on else names
 
         sessions = (self.session_in(self._pools[name], request) for name in names)
         return next((one for one in sessions if not isinstance(one, NoSession)), NoSession())
@@ -357,6 +374,11 @@ class StickySessions:
         if previous is None or previous.region != session.region:
             drill.session_began(exchange)
         return session
+
+
+def _is_reachable(pool: ProxyPool) -> bool:
+    """A split doesn't wait for the health checks of a pool whose servers all refuse connections."""
+    return len(pool.state.suspects) < pool.state.usable
 
 
 def _with_session(

@@ -10,13 +10,22 @@ moves only as many keys as necessary.
 
 import hashlib
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 
 from gslb.balancer.request_key import RequestKey, parse_key
 from gslb.http.request import Request
 from gslb.model import Split
 
 POOLS_MAX = 16  # per split: each costs an addition per request
+# The pools that are left take the requests of the lost ones if they have this share of the weight,
+# and so get at most four times their usual load. A smaller rest is a canary, or too small for that.
+TAKEOVER_SHARE = 0.25
+
+
+def is_depleted(weights: Sequence[tuple[str, int]], lost: Container[str]) -> bool:
+    """Whether a split has pools besides the `lost` ones, but too few to take their requests."""
+    remaining = sum(weight for name, weight in weights if name not in lost)
+    return 0 < remaining < TAKEOVER_SHARE * sum(weight for _, weight in weights)
 
 
 def rendezvous(key: bytes, weights: Sequence[tuple[str, int]]) -> list[str]:
@@ -32,13 +41,13 @@ def rendezvous(key: bytes, weights: Sequence[tuple[str, int]]) -> list[str]:
 class TrafficSplitter:
     """Chooses among the pools of one route by their weights. Each worker has its own."""
 
-    __slots__ = ("_credits", "_key", "_total_weight", "_weights", "pools", "unweighted")
+    __slots__ = ("_credits", "_key", "_total_weight", "pools", "unweighted", "weights")
 
     def __init__(self, split: Split) -> None:
         self.pools = tuple(name for name, _ in split.weights)
         self.unweighted = split.unweighted
-        self._weights = split.weights
-        self._total_weight = sum(weight for _, weight in self._weights)
+        self.weights = split.weights
+        self._total_weight = sum(weight for _, weight in self.weights)
         self._credits = dict.fromkeys(self.pools, 0)
         self._key: RequestKey | None = parse_key(split.key) if split.key else None
 
@@ -49,16 +58,16 @@ class TrafficSplitter:
         """
         key = self._key.of(request) if self._key is not None else None
         if key is not None:
-            yield from rendezvous(key, self._weights)
+            yield from rendezvous(key, self.weights)
             return
         credits_by_pool = self._credits
-        for name, weight in self._weights:
+        for name, weight in self.weights:
             credits_by_pool[name] += weight
         first = max(credits_by_pool, key=credits_by_pool.__getitem__)
         credits_by_pool[first] -= self._total_weight
         yield first
         yield from sorted(
-            (name for name, _ in self._weights if name != first),
+            (name for name, _ in self.weights if name != first),
             key=credits_by_pool.__getitem__,
             reverse=True,
         )

@@ -188,7 +188,8 @@ class SpilloverMonitor(Component):
         self._has_spillover = bool(moving)
 
     def _log_full_pools(self) -> None:
-        for pool in sorted({key.pool for key, own in self._pool_spillover.items() if own.is_full}):
+        full = {key.pool for key, own in self._pool_spillover.items() if own.is_full}
+        for pool in sorted(full - {key.pool for key in self.node_spillover.lost}):
             if not is_repeat("full_pool", pool):
                 text = f"pool {pool}: full, so it gets no spillover from other regions"
                 reason = "all its servers are occupied, and requests are slow or fail"

@@ -35,6 +35,7 @@ from gslb.balancer.routing.rewrite import (
     for_any_status,
     own_response_edits,
 )
+from gslb.balancer.routing.split import is_depleted
 from gslb.config.compile.plan import balancer_services
 from gslb.config.files.route_lines import ConfigPlace, RouteLines
 from gslb.config.requests.table import RouteTable
@@ -202,7 +203,7 @@ class _Walk:
             return replace(found, result="self_report", summary=summary, guards=guards)
         guards += self._lists(self._table.access, self._balancer_place, "balancer")
         found = replace(found, guards=guards)
-        return self._tcp(found, listener) if listener.pool else self._routed(found, listener)
+        return self._tcp(found, listener) if listener.pool else self._routed(found, listener, plan)
 
     def _choose_listener(self) -> tuple[Listener | None, list[str]]:
         """Return the listener for the URL, and what that assumes. Ports may be mapped on the way."""
@@ -258,7 +259,7 @@ class _Walk:
 
     # The route and its guards
 
-    def _routed(self, found: ExplainedRequest, listener: Listener) -> ExplainedRequest:
+    def _routed(self, found: ExplainedRequest, listener: Listener, plan: Plan) -> ExplainedRequest:
         table, request = self._table, self._request
         route = choose_for_cors(table.router, request) or _NO_ROUTE
         is_missing = route is _NO_ROUTE or route.is_no_route
@@ -295,6 +296,7 @@ class _Walk:
             found = self._fixed_response(found, route, route.action)
         else:
             found = self._forwarded(found, route, logins)
+            found = replace(found, notes=[*found.notes, *self._if_lost(found.pools, route, plan)])
         required = dict.fromkeys(one.text for one in found.guards if one.verdict == "required")
         condition = f"With {' and '.join(required)}, " if required else ""
         return replace(found, summary=f"{condition}{self._region} {found.summary}")
@@ -468,6 +470,26 @@ class _Walk:
             request_headers=[*identity_changes, *self._changes(route.request_fields, variables)],
             response_headers=list(self._response_changes(route, variables)),
         )
+
+    def _if_lost(self, pools: Iterable[str], route: Route, plan: Plan) -> Iterator[str]:
+        """Say what becomes of the request without a pool that has most of its split's weight."""
+        if not isinstance(route.action, Split):
+            return
+        service = plan.services.get(plan.service_of(self._url.name))
+        if service is None:
+            return  # only the region knows whether its route ties it to a service
+        is_free = len(service.regions) > 1 and not service.is_active_passive
+        can_forward = self._table.balancer.region_failover == "proxy" and not route.stays_in_region
+        for pool in pools:
+            if is_depleted(route.action.weights, {pool}):
+                rest = " or ".join(name for name in route.pools if name != pool)
+                result = f"its requests go to {rest}, because they can't leave {self._region}"
+                if is_free and can_forward:
+                    result = (
+                        "under a quarter of the split's weight is left, so its requests go to "
+                        f"another region, and to {rest} only if none can take them"
+                    )
+                yield f"This assumes that {pool} has an available server. Otherwise {result}."
 
     # Header fields
 

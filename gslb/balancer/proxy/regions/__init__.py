@@ -7,7 +7,8 @@ Begin with the table in ../placement.py. These modules notice that a request sho
 - spillover.py: its pool keeps only a share of the clients, or a drill moves them.
 - region_retry.py: it has failed or is slow, and a copy may do better elsewhere.
 
-So do ../rules.py in a drain, and ../handler.py if it gets no server, or its session is elsewhere.
+So do ../rules.py in a drain, or if a split has lost most of its weight, and ../handler.py if it gets
+no server, or its session is elsewhere.
 
 All of them ask region_failover.py, which takes three steps:
 

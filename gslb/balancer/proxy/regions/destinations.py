@@ -66,6 +66,13 @@ class ForSpillover:
 
 
 @dataclass(slots=True)
+class ForSplit:
+    """This pool of the request's split is lost, and the others are only its last resort."""
+
+    pool: str
+
+
+@dataclass(slots=True)
 class ForLeader:
     """This other region leads the request's service."""
 
@@ -83,7 +90,7 @@ class ForSession:
 
 
 Failover = ForDrain | ForFailback | ForServers
-Purpose = Failover | ForSpillover | ForLeader | ForSession
+Purpose = Failover | ForSpillover | ForSplit | ForLeader | ForSession
 
 
 class Obstacle(Enum):
@@ -135,6 +142,8 @@ def choose_region(
             return _to_session(query, purpose, regions)
         case ForSpillover():
             return _spill_over(query, purpose, regions)
+        case ForSplit():
+            return _leave_split(query, purpose, regions)
         case _:
             return _fail_over(query, purpose, regions)
 
@@ -157,6 +166,8 @@ def forwardable_site(
         return Obstacle.UNKNOWN_HOST if site.is_by_route else site
     if site.is_by_route and request.was_turned_back:
         return Obstacle.UNKNOWN_HOST
+    if isinstance(purpose, ForSplit) and (request.was_turned_back or request.is_check):
+        return Obstacle.NO_REGION
     if follows_leader(regions.rule.services[site.service].chain):
         return Obstacle.HAS_LEADER
     return site
@@ -292,6 +303,27 @@ def _spill_over(
             # The service's pool has all its regions, so a retry could reach one that is ruled out.
             pool = _pool_with_only(steered.region.name, regions) or steered.pool
             return RegionTarget(MOVED, pool, steered.server)
+    return Obstacle.NO_REGION
+
+
+def _leave_split(
+    query: _Query, purpose: ForSplit, regions: KnownRegions
+) -> RegionTarget | Obstacle:
+    """Choose the region as in a failover, but only one that is better than the last resort here.
+
+    A region with the same failure reports that pool as full. Nothing is redirected, because such a
+    request couldn't come back.
+    """
+    service = query.site.service
+    if regions.rule.mode != "proxy" or regions.plan.services[service].is_active_passive:
+        return Obstacle.NO_REGION
+    excluded = regions.status.full_regions.get(ServicePool(service, purpose.pool), frozenset())
+    while (steered := _steer(query, regions, excluded)) and not steered.is_draining:
+        # The service's pool has all its regions, so a retry could reach one that is ruled out.
+        pool = _pool_with_only(steered.region.name, regions) or steered.pool
+        if steered.server.id not in regions.pools[pool].suspects:
+            return RegionTarget(MOVED, pool, steered.server)
+        excluded |= {steered.region.name}  # until the pool's background test can connect again
     return Obstacle.NO_REGION
 
 

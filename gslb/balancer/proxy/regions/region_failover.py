@@ -28,6 +28,7 @@ from gslb.balancer.proxy.regions.destinations import (
     ForServers,
     ForSession,
     ForSpillover,
+    ForSplit,
     Obstacle,
     Purpose,
     RegionTarget,
@@ -378,9 +379,9 @@ class RegionFailover:
         return self._forward(exchange, request, client, target)
 
     def move(
-        self, exchange: HttpExchange, purpose: ForSpillover, *, keeps_session: bool
+        self, exchange: HttpExchange, purpose: ForSpillover | ForSplit, *, keeps_session: bool
     ) -> Forward | None:
-        """Forward a request to the best region that takes its client as spillover, if there is one."""
+        """Forward a request that could be served here to the best region with room, if there is one."""
         request = self._facts(exchange)
         client = self.hop.client_of(exchange)._replace(keeps_session=keeps_session)
         target = self._choose(request, client, purpose)

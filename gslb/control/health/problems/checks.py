@@ -1,6 +1,6 @@
 """Problems with servers that fail their health checks."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from gslb.common.text import some_names
 from gslb.health.primaries import Primaries
@@ -15,6 +15,7 @@ def servers_down(
     count: int,
     down: Mapping[str, tuple[str, float]],
     threshold: float,
+    last_resort: Collection[str] = (),
 ) -> Problem:
     """Return one problem for all servers of a pool that are down.
 
@@ -28,8 +29,15 @@ def servers_down(
         down: By server, the error of its check, and since when it is down on the monotonic clock (0
             if unknown).
         threshold: The share of the servers below which the problem pages.
+        last_resort: The other pools of its split, if they are too small to take its requests.
     """
     details = _by_reason({server: reason for server, (reason, _) in down.items()})
+    if last_resort:
+        effect = (
+            "under a quarter of its split's weight is left, so its requests go to another region, "
+            f"and to {some_names(last_resort)} only if none can take them"
+        )
+        details += (effect,)
     verb = "is" if len(down) == 1 else "are"
     headline = f"{len(down)} of {count} servers of {pool} in {region} {verb} down"
     remaining = count - len(down)

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 
 from gslb.balancer.availability import by_pool
+from gslb.balancer.depleted_splits import depleted_splits
 from gslb.balancer.self_report import healthy_capacity, spare_pools
 from gslb.control.health.problems.checks import (
     check_redirected,
@@ -58,7 +59,12 @@ class ServerAlerts:
         yield from flapping_servers(balancer.region, balancer.pools, counts)
         # `servers_down` hides `capacity_short`, so it must page in its place.
         spare = spare_pools(balancer, snapshot.status) if threshold <= healthy < 1.0 else set()
-        yield from self._find_servers_down(snapshot.status, threshold, spare)
+        last_resorts: dict[str, set[str]] = {}
+        for split in depleted_splits(snapshot.plan, snapshot.status):
+            for pool in split.lost:
+                last_resorts.setdefault(pool, set()).update(split.remaining)
+        spare -= last_resorts.keys()
+        yield from self._find_servers_down(snapshot.status, threshold, spare, last_resorts)
         yield from self._find_unclear_primaries(paused, unreachable, snapshot.now)
         yield from self._find_dead_standbys(balancer, paused)
         redirected = {one.key.pool for one in health.checked.values() if one.is_redirected}
@@ -102,7 +108,11 @@ class ServerAlerts:
                 yield from unclear_primary(region, pool.name, primaries, results, reached_by)
 
     def _find_servers_down(
-        self, status: Status, threshold: float, spare: set[str]
+        self,
+        status: Status,
+        threshold: float,
+        spare: set[str],
+        last_resorts: Mapping[str, set[str]],
     ) -> Iterator[Problem]:
         """Report the pools with servers that are down without an override.
 
@@ -110,6 +120,7 @@ class ServerAlerts:
             status: The last one that was published.
             threshold: The share of a pool's servers below which the problem pages.
             spare: The pools that never page, because others take their requests.
+            last_resorts: For each lost pool of a depleted split, the pools that remain.
         """
         health = self._health
         pools: dict[str, dict[str, tuple[str, float]]] = {}
@@ -124,4 +135,5 @@ class ServerAlerts:
             if health.balancer is not None and name in health.balancer.pools:
                 count = len(health.balancer.pools[name].servers)
                 page_below = 0.0 if name in spare else threshold
-                yield servers_down(health.balancer.region, name, count, down, page_below)
+                rest = last_resorts.get(name, ())
+                yield servers_down(health.balancer.region, name, count, down, page_below, rest)

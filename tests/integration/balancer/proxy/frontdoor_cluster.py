@@ -56,6 +56,7 @@ class Cluster:
         self.ports = {name: sock.getsockname()[1] for name, sock in self.sockets.items()}
         self.servers = {}
         self.regions = {}
+        self.region_counters = {}
         self.listeners = {}
 
     def plan(
@@ -111,7 +112,8 @@ class Cluster:
             self.servers[name] = await self.backend(dict(handlers).get(name, answer_ok), reply)
         for name in NAMES:
             plan = self.plan(name, **options)
-            self.regions[name] = proxy = Proxy(plan, local_counters(plan), clock=clock), plan
+            self.region_counters[name] = counters = local_counters(plan)
+            self.regions[name] = proxy = Proxy(plan, counters, clock=clock), plan
             proxy[0].swap(World(plan, states()))
             await self._listen(name, proxy[0])
         self.world = World(self.plan(secret=secret, **options), states())

@@ -170,3 +170,23 @@ def test_a_url_is_sent_as_a_browser_would():
 def test_headers_survive_their_encoding():
     headers = ["Cookie: a=%41; b=ü", "X-Empty:", "X-Byte: \udcff"]
     assert decode_headers(encode_headers(headers)) == headers
+
+
+@pytest.mark.parametrize(
+    ("weight", "service", "result"),
+    [
+        (9, "[eu, other]", "go to another region, and to api only if none can take them."),
+        (9, "[eu]", "go to api, because they can't leave eu."),
+        (9, "[eu, other]\n    failback: manual", "go to api, because they can't leave eu."),
+        (3, "[eu, other]", None),
+    ],
+)
+def test_a_split_says_what_happens_without_its_main_pool(tmp_path, weight, service, result):
+    steering = "\n    steering: [failover]"
+    _, explain = site(
+        tmp_path,
+        ("[/a, /b]}, pool: shop}", f"[/a, /b]}}, pools: {{shop: {weight}, api: 1}}}}"),
+        ("[eu]\n    aliases: [store", f"{service}{steering}\n    aliases: [store"),
+    )
+    notes = [one for one in explain("http://shop.example.com/a").notes if "shop has" in one]
+    assert [note.rpartition("its requests ")[2] for note in notes] == ([result] if result else [])

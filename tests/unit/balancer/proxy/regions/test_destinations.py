@@ -14,6 +14,7 @@ from gslb.balancer.proxy.regions.destinations import (
     ForServers,
     ForSession,
     ForSpillover,
+    ForSplit,
     Obstacle,
     Purpose,
     RegionTarget,
@@ -84,7 +85,7 @@ def for_spillover(service):
 
 
 def purposes(service):
-    yield from (ForDrain(), ForFailback(), ForServers())
+    yield from (ForDrain(), ForFailback(), ForServers(), ForSplit("web"))
     yield from map(for_spillover, (WWW, APP, ""))
     yield from map(for_session, ("here", "near", "far"))
     if service == APP:
