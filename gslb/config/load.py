@@ -30,6 +30,7 @@ from gslb.config.validate.client_certificates import check_client_certificates
 from gslb.config.validate.config import check_all
 from gslb.config.validate.empty_keys import check_empty_keys
 from gslb.config.validate.error_pages import check_error_pages
+from gslb.config.validate.failback import check_failback
 from gslb.config.validate.guards import check_guards
 from gslb.config.validate.headers import check_headers
 from gslb.config.validate.hosts import check_hosts
@@ -163,11 +164,10 @@ def load(
     if config is not None and not any(one.problems for one in documents):
         check_plaintext(main.document, regions, config)
         check_trust(main.document, regions, config)
+        check_failback(main.document, config)
     # Commands that only talk to a node pass no `keys`, and may not have compiled the zones.
     if keys is not None and config is not None and not any(one.problems for one in documents):
         check_region_names(main.document, config)
-        if keys.now is not None:
-            check_logins(main, regions, config)
     if (keys is not None or strict) and config is not None:
         check_countries(main.document, config)
         check_subdivisions(main.document, config)
@@ -175,6 +175,8 @@ def load(
             check_headers(main, regions, config)
             plan = compile_plan(config)
             tables = route_tables(config, plan)
+            if keys is not None and keys.now is not None:
+                check_logins(main, regions, config, plan, tables)
             check_boundary(regions, config, plan, tables)
             check_guards(main, regions, config, tables)
     problems = [problem for document in documents for problem in document.problems]

@@ -45,7 +45,8 @@ def job(tmp_path):
 def test_it_tells_what_changes_and_fails_after_a_mistake(job, tmp_path):
     assert "no client moves" in job()[1]
     file = ConfigFile(tmp_path / "config/gslb.yaml")
-    file.set("services/www.example.com/steering", [{"failover": {"order": ["us-east"]}}])
+    steering = [{"failover": {"order": ["us-east"]}}]
+    file.update("services/www.example.com", steering=steering, failback="immediate")
     succeeded, output = job()
     assert succeeded == 2, output
     assert re.search(r"(?s)www\.example\.com: .*eu-west\s+→\s+us-east", output), output

@@ -79,7 +79,11 @@ def write_configuration(folder, model, random):
             "updates": [{"key": "certbot", "secret": {"file": "certbot.key"}}],
             "secondaries": [secondary] if zone.has_secondary else [],
         }
-    steering = {"steering": ["failover"], "ttl": {"min": "1s", "max": "1s"}}
+    steering = {
+        "steering": ["failover"],
+        "failback": "immediate",
+        "ttl": {"min": "1s", "max": "1s"},
+    }
     cluster = {
         "cluster": "example",
         "geo": {"database": None},

@@ -65,7 +65,7 @@ services:
   "*.k8s.example.com":
     {regions: [eu, us], from: kubernetes, namespaces: ['*'],
      static_claims: {eu: [], us: [m.n.k8s.example.com]}}
-  both.example.com: {regions: [eu, us], steering: [failover, {limit: {regions: 2}}]}
+  both.example.com: {regions: [eu, us], steering: [failover, {limit: {regions: 2}}], failback: immediate}
   "*.named.example.com": {regions: [named]}
   cname.example.com: {regions: [cname]}
 """

@@ -111,7 +111,9 @@ class Deployment:
         self.box = Sandbox(folder, files=folder / "none")
         self.box.ports[ADMIN_PORTS["edge-1"]] = ports["admin"]
         tls = f"certificates: [{self.pair.listen}]"
-        steered = "regions: [eu, us], steering: [{failover: {order: [eu, us]}}]"
+        steered = (
+            "regions: [eu, us], steering: [{failover: {order: [eu, us]}}], failback: immediate"
+        )
         (folder / "key").write_text("s" * 32)
         files = {
             "gslb": f"""

@@ -26,6 +26,7 @@ def wait_for_all_processes(box):
 def test_a_new_control_continues_with_the_active_configuration_and_gets_signals(small):
     file = small.file("gslb.yaml")
     file.add("reload", {"moves_max": "100%"})
+    file.update("services/www.example.com", failback="immediate")
     with running(small.cluster(), "edge-1") as cluster:
         wait_for_all_processes(small)
         assert small.region_of() == "eu-west"

@@ -203,7 +203,7 @@ zones:
       - {{name: mail, type: A, data: {self.mail}}}
 services:
   www.example.com: {{regions: [eu, us]}}
-  api.example.com: {{regions: [eu, us], steering: [failover]}}
+  api.example.com: {{regions: [eu, us], steering: [failover], failback: immediate}}
   solo.example.com: {{regions: [solo]}}
 """)
 

@@ -18,7 +18,9 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 def send_to(box, region):
     steering = [{"failover": {"order": [region]}}]
-    box.file("gslb.yaml").set("services/www.example.com/steering", steering)
+    box.file("gslb.yaml").update(
+        "services/www.example.com", steering=steering, failback="immediate"
+    )
 
 
 class SlowFile:

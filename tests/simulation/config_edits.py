@@ -45,7 +45,7 @@ def use_node_keys(cluster: Cluster) -> dict[str, str]:
 
 
 def set_steering(cluster: Cluster, *policies: object) -> None:
-    cluster.file("gslb.yaml").update(f"services/{NEAREST}", steering=policies)
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", steering=policies, failback="immediate")
 
 
 def send_all_clients_to(cluster: Cluster, region: str) -> None:

@@ -152,9 +152,8 @@ def _crowds(scenario: Disturbance) -> Iterator[Crowd]:
 def _configure(scenario: Disturbance, cluster: Cluster) -> None:
     file = cluster.file("gslb.yaml")
     service = {"regions": cluster.topology.regions, "steering": ["failover"]}
-    if scenario.manual:
-        service["failback"] = "manual"
-    else:
+    service["failback"] = "manual" if scenario.manual else "immediate"
+    if not scenario.manual:
         service["spillover"] = "off" if scenario.control else scenario.spillover
     if scenario.service_check:
         service["check"] = {"type": "http", "path": "/health"}

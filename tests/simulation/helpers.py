@@ -44,8 +44,10 @@ _REAL_WAIT = subprocess.Popen.wait
 def configure(cluster: Cluster, **service: Any) -> None:
     """Leave only the service NEAREST, with these settings, and let regions return sooner.
 
-    The edges get a front door.
+    The edges get a front door. A service with `steering` has `failback: immediate` by default.
     """
+    if "steering" in service:
+        service.setdefault("failback", "immediate")
     file = cluster.file("gslb.yaml")
     settings = file.get()
     settings["services"] = {NEAREST: {"regions": cluster.topology.regions, **service}}

@@ -108,7 +108,12 @@ def use_finite_servers(
 
 def _configure(scenario: LoadScenario, cluster: Cluster) -> None:
     regions = cluster.topology.regions
-    service = {"regions": regions, "steering": [scenario.steering], "spillover": scenario.spillover}
+    service = {
+        "regions": regions,
+        "steering": [scenario.steering],
+        "failback": "immediate",
+        "spillover": scenario.spillover,
+    }
     if scenario.min_networks:
         service["outage"] = {"min_networks": scenario.min_networks}
     cluster.file("gslb.yaml").set("services", {NEAREST: service})

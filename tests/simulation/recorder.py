@@ -123,7 +123,8 @@ def prepare(cluster: Cluster) -> None:
     file.add("balancer/pools/pods", {"discover": discover})
     file.add("balancer/limits", {"users": limit})
     cluster.file("htpasswd").path.write_bytes(sha1_line("ada", "ada"))
-    login = {"match": {"path": "/admin/*"}, "pool": "web", "auth": {"basic": {"file": "htpasswd"}}}
+    admin = ["/admin", "/admin/*"]
+    login = {"match": {"path": admin}, "pool": "web", "auth": {"basic": {"file": "htpasswd"}}}
     file.update("balancer", routes=[login, {"match": {}, "pool": "web"}])
 
     file = cluster.file("virginia.yaml")
@@ -133,7 +134,7 @@ def prepare(cluster: Cluster) -> None:
     file.add("balancer/pools/database", {"role": "primary", "servers": [database], "health": check})
     listener = {"address": f"0.0.0.0:{CACHE_PORT}", "tcp": "cache"}
     file.update("balancer", listen=[*file.get("balancer/listen"), listener])
-    file.update("balancer", routes=[{"match": {}, "pool": "web", "may_bypass": ["/admin/*"]}])
+    file.update("balancer", routes=[{"match": {}, "pool": "web", "may_bypass": admin}])
 
 
 class Recorder:

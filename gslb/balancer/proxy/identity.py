@@ -3,12 +3,11 @@
 from functools import lru_cache
 
 from gslb.balancer.proxy.exchange import HttpExchange
-from gslb.balancer.routing.rewrite import HeaderEdits
+from gslb.balancer.routing.rewrite import CREDENTIALS, HeaderEdits
 from gslb.http.chunked import ChunkDecoder
 from gslb.http.forwarding import is_chunked, split_message
 from gslb.model import HeadEdits
 
-CREDENTIALS = "authorization", "cookie"
 SETS_MAX = 1024  # cached expressions; the names come from the configuration
 
 

@@ -34,6 +34,8 @@ _CONNECTION_AND_FRAMING = frozenset(
         "content-length",
     }
 )
+# A server verifies these itself, so clients may send them on any route.
+CREDENTIALS = "authorization", "cookie"
 # The headers that the proxy sets itself.
 FORWARDING = frozenset(
     {

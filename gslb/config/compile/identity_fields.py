@@ -8,7 +8,7 @@ same hosts as a route with that sign-on, and on all routes to the same pools.
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
-from gslb.balancer.routing.rewrite import canonical
+from gslb.balancer.routing.rewrite import CREDENTIALS, canonical
 from gslb.config.files.zone_names import hosts_matching
 from gslb.config.schema.routes import RouteSection
 from gslb.config.schema.service_routes import ServiceRoute
@@ -46,7 +46,7 @@ def _copies(route: RouteSection, fields: Sequence[str]) -> Iterator[str]:
     names = {canonical(name.encode()) for name in fields}
     for name, template in (*edits.set, *edits.add) if edits else ():
         is_copy = any(canonical(one.encode()) in names for _, one in header_variables(template))
-        if is_copy and name.lower() not in ("authorization", "cookie"):
+        if is_copy and name.lower() not in CREDENTIALS:
             yield name
 
 

@@ -7,7 +7,7 @@ servers see. A *guard* is `allow`, `deny`, a client certificate, `auth`, or a 4x
 There are endlessly many requests, but all that match the same routes get the same. So one `Sample`
 stands for each such class (samples.py), and two questions are answered with samples:
 
-- Can a request get around a guard (ways_around.py)? `gslb check` asks this.
+- Can a request get around a guard (ways_around.py) or a limit (limits.py)? `gslb check` asks this.
 - What does a new configuration change for requests (changes.py)? The previews ask this.
 
 A sample is always confirmed by the real router, so each result has a request that shows it.

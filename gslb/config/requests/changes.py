@@ -25,7 +25,7 @@ from gslb.config.requests.differences import (
 )
 from gslb.config.requests.outcome import Demands
 from gslb.config.requests.path_index import TOO_MANY_PATTERNS, TooManyPatterns
-from gslb.config.requests.servers import servers_of, ways_past_old_guards
+from gslb.config.requests.servers import ways_past_old_guards
 from gslb.config.requests.table import RouteTable, Website, listener_kind, route_tables
 from gslb.config.requests.ways_around import (
     ALL_PATHS,
@@ -309,12 +309,6 @@ class _Region:
 
     # New ways to guarded servers
 
-    def _servers(self, table: RouteTable, pools: Iterable[str]) -> set[Hashable]:
-        sections = table.balancer.pools
-        return {
-            one for name in pools if name in sections for one in servers_of(name, sections[name])
-        }
-
     def _has_changed(self, host: str, pool: str) -> bool:
         if self._new.site_of(host) in self._changed_sites:
             return True
@@ -323,9 +317,9 @@ class _Region:
 
     def _is_new(self, way: Way) -> bool:
         """Return whether a request has neither reached these servers, nor been listed already."""
-        guarded = self._servers(self._old, way.guarded_pools)
+        guarded = self._old.servers(way.guarded_pools)
         if way.route is None:
-            return guarded.isdisjoint(self._servers(self._old, self._old.balancer.tcp_pools))
+            return guarded.isdisjoint(self._old.servers(self._old.balancer.tcp_pools))
         listener = self._old.listener_like(way.sample.listener)
         assert listener is not None
         before = Side(self._old, listener).outcome(way.sample)
@@ -333,7 +327,7 @@ class _Region:
         if after.lifts(before, self._new.access):  # `_of_hosts` has it, unless the host is new
             return bool(way.sample.host) and not self._old.site_of(way.sample.host).host
         pools = before.route.destinations if before.route else ()
-        has_reached = not guarded.isdisjoint(self._servers(self._old, pools))
+        has_reached = not guarded.isdisjoint(self._old.servers(pools))
         return not (has_reached and before.server_path == after.server_path)
 
     def _of_way(self, way: Way) -> RequestChange:
@@ -369,7 +363,8 @@ def _address_senders(table: RouteTable) -> NetworkSet:
 
 
 def _bypassed(table: RouteTable, site: Website) -> set[str]:
-    return {label for route in site.routes for label in table.section(route).may_bypass}
+    labels = {label for route in site.routes for label in table.section(route).may_bypass}
+    return labels - table.balancer.limits.keys()  # a limit refuses no client for good
 
 
 # Services that change their regions

@@ -18,12 +18,13 @@ from typing import Literal, NamedTuple
 
 from gslb.balancer.routing.normal_path import normal_path
 from gslb.balancer.routing.paths_below import below, implicit_guards
+from gslb.config.requests.limits import ways_around_limits
 from gslb.config.requests.outcome import Demands, Kind, RequestOutcome
 from gslb.config.requests.path_index import PathIndex
 from gslb.config.requests.paths import Paths, common_path
 from gslb.config.requests.rewrites import changes_paths, client_path, server_paths
 from gslb.config.requests.samples import Sample, find_sample
-from gslb.config.requests.table import RouteTable, Website, listener_kind
+from gslb.config.requests.table import RouteTable, Website, listener_kind, servers_of
 from gslb.config.requests.ways_around import (
     ALL_PATHS,
     HostGuard,
@@ -34,7 +35,6 @@ from gslb.config.requests.ways_around import (
     waived,
     ways_within_hosts,
 )
-from gslb.config.schema.pool import PoolSection
 from gslb.http.request import host_name
 from gslb.model import AccessPolicy, ForwardAuth, Listener, Route
 
@@ -97,14 +97,6 @@ def ways_past_old_guards(
     return _Search(old, new).ways(has_changed)
 
 
-def servers_of(name: str, pool: PoolSection) -> set[Hashable]:
-    """Return what identifies the servers of a pool. Its name stands for those that are added later."""
-    servers: set[Hashable] = {name, *((one.host.lower(), one.port) for one in pool.servers)}
-    if (found := pool.discovery) is not None:
-        servers.add((found.name or found.kubernetes, found.port))
-    return servers
-
-
 def _pools_by_server(*tables: RouteTable) -> list[tuple[tuple[str, ...], tuple[str, ...]]]:
     """Return the pools of two tables that have a common server, each combination once."""
     by_server: dict[Hashable, tuple[list[str], list[str]]] = defaultdict(lambda: ([], []))
@@ -116,13 +108,13 @@ def _pools_by_server(*tables: RouteTable) -> list[tuple[tuple[str, ...], tuple[s
 
 
 def ways_in_regions(tables: Iterable[RouteTable], count_max: int) -> Iterator[Way]:
-    """Yield for each region up to a number of ways within a host, and as many to its servers.
+    """Yield for each region up to a number of ways within a host, and as many of each other kind.
 
     Most regions differ only in their addresses. If one of those has no way, the others have none.
     """
     without_ways: set[Hashable] = set()
     for table in tables:
-        pools = table.balancer.pools.items()
+        pools, limits = table.balancer.pools.items(), table.balancer.limits.items()
         outline = (
             tuple(map(id, table.routes)),
             table.access,
@@ -131,12 +123,15 @@ def ways_in_regions(tables: Iterable[RouteTable], count_max: int) -> Iterator[Wa
                 for one in table.balancer.listen
             ),
             tuple((name, one.virtual_hosts, one.auto_host_rewrite) for name, one in pools),
+            tuple(one.limits for _, one in pools),
+            tuple((name, one.apply, one.concurrency is None) for name, one in limits),
             tuple(_pools_by_server(table, table)),
         )
         if outline not in without_ways:
             searches = (
                 ways_within_hosts(table),
                 _Search(table, table).ways(lambda _host, _pool: True),
+                ways_around_limits(table),
             )
             ways = [way for search in searches for way in islice(search, count_max)]
             yield from ways

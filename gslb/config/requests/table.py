@@ -18,6 +18,7 @@ from gslb.config.requests.path_index import PathIndex
 from gslb.config.requests.paths import Paths
 from gslb.config.requests.samples import Sample, find_sample
 from gslb.config.schema.config import Config
+from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.region import BalancerSection
 from gslb.config.schema.routes import RouteSection, access_rule
 from gslb.config.schema.service_routes import ImplicitRoute
@@ -131,6 +132,19 @@ class RouteTable:
     def section(self, route: Route) -> RouteSection:
         """Return a route as it is written, with the settings of its service."""
         return self._sections[self.position(route)]
+
+    def servers(self, pools: Iterable[str]) -> set[Hashable]:
+        """Return what identifies the servers of those of some pools that the region has."""
+        sections = self.balancer.pools
+        return {
+            one for name in pools if name in sections for one in servers_of(name, sections[name])
+        }
+
+    def share_servers(self, route: Route, rule: Route) -> bool:
+        """Return whether a route has a server of another. One without pools stands for all."""
+        if not rule.pools or not set(route.pools).isdisjoint(rule.pools):
+            return True
+        return not self.servers(route.pools).isdisjoint(self.servers(rule.pools))
 
     @cached_property
     def has_guards(self) -> bool:
@@ -281,6 +295,14 @@ def route_tables(config: Config, plan: Plan) -> dict[str, RouteTable]:
         name: RouteTable(balancer, plan.regions[name], services, compiled)
         for name, balancer in config.balancers.items()
     }
+
+
+def servers_of(name: str, pool: PoolSection) -> set[Hashable]:
+    """Return what identifies the servers of a pool. Its name stands for those that are added later."""
+    servers: set[Hashable] = {name, *((one.host.lower(), one.port) for one in pool.servers)}
+    if (found := pool.discovery) is not None:
+        servers.add((found.name or found.kubernetes, found.port))
+    return servers
 
 
 def listener_kind(listener: Listener) -> Hashable:

@@ -2,8 +2,8 @@
 
 A guard protects certain paths of certain servers. There are three ways around it:
 
-- An earlier route takes requests that the guard matches, or it matches only some listeners or clients
-  (`ways_within_hosts`).
+- An earlier route takes requests that the guard matches, or it matches only some listeners or clients,
+  or it has `/admin/*` but not `/admin` (`ways_within_hosts`).
 - Another route or a TCP listener delivers the same paths to the same servers, for another host or by
   a rewrite (servers.py).
 - Another region of the service lacks the guard (`region_ways`).
@@ -28,7 +28,7 @@ from gslb.config.requests.outcome import Demands, Kind, RequestOutcome
 from gslb.config.requests.path_index import PathIndex
 from gslb.config.requests.paths import ANY_PATH, Paths
 from gslb.config.requests.samples import Sample, find_sample
-from gslb.config.requests.table import RouteTable, Website, listener_kind
+from gslb.config.requests.table import RouteTable, Website, listener_kind, server_path
 from gslb.config.schema.config import Config
 from gslb.config.schema.routes import RouteSection
 from gslb.model import Listener, Route
@@ -60,7 +60,7 @@ class HostGuard(NamedTuple):
 
 
 class Way(NamedTuple):
-    """A request that gets around a guard.
+    """A request that gets around a guard, or around a limit (limits.py).
 
     Attributes:
         table: That of the region which serves it.
@@ -70,7 +70,9 @@ class Way(NamedTuple):
         guarded_pools: Those that the guard protects, if the way ends at one of their servers.
     """
 
-    kind: Literal["order", "listener", "client", "host", "rewrite", "tcp", "region"]
+    kind: Literal[
+        "order", "listener", "client", "bare", "host", "rewrite", "tcp", "region", "limit"
+    ]
     table: RouteTable
     sample: Sample
     route: Route | None
@@ -190,7 +192,8 @@ def _taken_request(table: RouteTable, site: Website, route: Route, rule: Route) 
 
 def ways_within_hosts(table: RouteTable) -> Iterator[Way]:
     """Find the requests for a guard's own host and path that avoid it, unless that is intended."""
-    return filter(None, map(_unless_intended, chain(_earlier_ways(table), _unmatched_ways(table))))
+    ways = chain(_earlier_ways(table), _unmatched_ways(table), _bare_ways(table))
+    return filter(None, map(_unless_intended, ways))
 
 
 def _earlier_ways(table: RouteTable) -> Iterator[Way]:
@@ -200,11 +203,17 @@ def _earlier_ways(table: RouteTable) -> Iterator[Way]:
     )
     for site, rule, route, sample in taken:
         guard = HostGuard.of(table, site, rule)
-        expected = RequestOutcome(rule, (rule,), Demands.of_policy(rule.access, sample.listener))
-        if rule.refuses_all:
-            expected = replace(expected, refused_by=rule)
-        lifted = table.outcome_of(sample).lifts(expected, table.access)
-        yield Way("order", table, sample, route, guard, lifted, route.pools[0])
+        yield Way(
+            "order", table, sample, route, guard, _avoided(table, sample, rule), route.pools[0]
+        )
+
+
+def _avoided(table: RouteTable, sample: Sample, rule: Route) -> set[Kind]:
+    """Return the kinds of a route's guards that a request avoids."""
+    expected = RequestOutcome(rule, (rule,), Demands.of_policy(rule.access, sample.listener))
+    if rule.refuses_all:
+        expected = replace(expected, refused_by=rule)
+    return table.outcome_of(sample).lifts(expected, table.access)
 
 
 def _unmatched_ways(table: RouteTable) -> Iterator[Way]:
@@ -231,6 +240,55 @@ def _unmatched_ways(table: RouteTable) -> Iterator[Way]:
                 guard, lifted = HostGuard.of(table, site, rule), lacking(Route(), rule)
                 kind: Literal["client", "listener"] = "client" if rule.client else "listener"
                 yield Way(kind, table, sample, outcome.route, guard, lifted, pools[0])
+
+
+def _bare_ways(table: RouteTable) -> Iterator[Way]:
+    """Find an `/admin` that no route names, and that reaches the servers of a guarded `/admin/*`.
+
+    Its label is `/admin`, so that declaring it opens no way to the paths below.
+    """
+    for site in table.sites if table.has_guards else ():
+        for rule in table.routes_around(site):
+            bare = rule.path.removesuffix("/*")
+            if bare in ("", rule.path) or "*" in bare or not rule.is_guard:
+                continue
+            if depends_on_fields(rule) or rule.client:  # other requests pass that one anyway
+                continue
+            for listener in table.listeners:
+                if way := _bare_way(table, site, rule, Sample(site.host, listener, bare)):
+                    yield way
+
+
+def _bare_way(table: RouteTable, site: Website, rule: Route, start: Sample) -> Way | None:
+    if rule.listener not in ("", start.listener.name):
+        return None
+    sample = find_sample(start, [Paths.written(start.path)], [rule])
+    if sample is None:
+        return None
+    outcome = table.outcome_of(sample)
+    route = outcome.route
+    if route is None or not outcome.server_path or route.path == start.path or route.conditions:
+        return None
+    if rule.path in table.section(route).may_bypass:
+        return None
+    folder = server_path(rule if rule.pools else route, f"{start.path}/")
+    if folder.rstrip("/") != outcome.server_path.rstrip("/") or not table.share_servers(
+        route, rule
+    ):
+        return None
+    guard = HostGuard.of(table, site, rule)
+    if guard.label != ALL_PATHS:
+        guard = guard._replace(label=start.path)
+    return Way(
+        "bare",
+        table,
+        sample,
+        route,
+        guard,
+        _avoided(table, sample, rule),
+        route.pools[0],
+        rule.pools,
+    )
 
 
 # Other regions

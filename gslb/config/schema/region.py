@@ -322,8 +322,8 @@ class RegionFile(Section):
         Field(
             (),
             description=(
-                "the services whose guards the balancer of `targets` has, too: see "
-                "docs/reference/guards.md"
+                "the services whose guards and `request_headers.remove` the balancer of `targets` "
+                "has, too: see docs/reference/guards.md"
             ),
         )
     )

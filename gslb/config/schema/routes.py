@@ -420,8 +420,8 @@ class RouteSettings(Section):
     may_bypass: GuardedPaths = Field(
         (),
         description=(
-            "the paths of other routes that it is meant to reach without their guards; it lifts "
-            "no guard: see docs/reference/guards.md"
+            "the paths of other routes that it is meant to reach without their guards, and the "
+            "names of their limits that it avoids; it lifts none: see docs/reference/guards.md"
         ),
     )
     timeouts: RouteTimeouts = Field(

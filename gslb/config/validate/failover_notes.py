@@ -16,7 +16,6 @@ from gslb.config.validate.route_hosts import RouteIndex, route_indexes
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.regions.probe_options import ACCEPTED_TIMEOUT_S
 from gslb.model import Plan, Spillover
-from gslb.steering.policies.failover import Failover
 from gslb.steering.restrictions import follows_leader
 
 MYSQL_PORT = 3306
@@ -24,30 +23,11 @@ MYSQL_PORT = 3306
 
 def failover_notes(config: Config, plan: Plan) -> Iterator[Remark]:
     """Yield all notes about failovers and health checks."""
-    yield from _note_default_failback(config)
     yield from _note_unlimited_servers(config, plan)
     yield from _note_service_checks(config, plan)
     yield from _note_listener_checks(config)
     yield from _note_unnamed_tcp_pools(config)
     yield from _note_health_checks(config)
-
-
-def _note_default_failback(config: Config) -> Iterator[Remark]:
-    """Note services with a standby whose clients return to a primary that may have stale data."""
-    affected = []
-    for name, service in config.services.items():
-        uses_failover = any(isinstance(policy, Failover) for policy in service.steering)
-        sections = service, *(config.regions[region] for region in service.regions)
-        is_decided = any("failback" in section.model_fields_set for section in sections)
-        if uses_failover and len(service.regions) > 1 and not is_decided:
-            affected.append(name)
-    if affected:
-        yield from about(
-            affected,
-            "with `failover`, clients return to a recovered region at "
-            "once, and two regions may serve at the same time. Write `failback: manual` if that "
-            "would corrupt your data, or else `failback: immediate`",
-        )
 
 
 def _note_unlimited_servers(config: Config, plan: Plan) -> Iterator[Remark]:

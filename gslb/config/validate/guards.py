@@ -1,4 +1,4 @@
-"""Reports each way around a guard as an error, with a request that takes it.
+"""Reports each way around a guard or a limit as an error, with a request that takes it.
 
 config/requests/ finds the ways. One that avoids only a `deny` list is a note: see guard_notes.py.
 """
@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain, islice
 from pathlib import PurePath
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from gslb.common.text import some_names
 from gslb.config.files.source import Source, all_route_lists
@@ -29,6 +29,9 @@ from gslb.model import Route
 _MATCH = "hosts", "path", "pattern", "methods", "conditions"  # the fields of a Route
 _LISTED_MAX = 10_000  # ways of each kind in a region, which is far more than a file reports
 
+# What a balancer does for a service's safety: its guards, and removing the fields that clients forge.
+type Protection = Kind | Literal["remove"]
+
 
 def all_ways(config: Config, tables: Mapping[str, RouteTable]) -> Iterator[Way]:
     """Yield the ways around guards that the configuration doesn't declare as intended."""
@@ -44,17 +47,20 @@ def check_guards(
 ) -> None:
     """Report the ways around guards, and the balancers that may lack those of their services."""
     places = _Places(main, regions)
-    by_place: dict[tuple[str, KeyPath], tuple[Document, list[Way]]] = {}
+    by_place: dict[tuple[str, KeyPath, str], tuple[Document, list[Way]]] = {}
     try:
         for way in (one for one in all_ways(config, tables) if one.lifted != {"deny"}):
             document, path = places.of_way(way)
-            by_place.setdefault((document.file, path), (document, []))[1].append(way)
+            kind = (
+                way.kind if way.kind in ("bare", "limit") else ""
+            )  # these have their own remedies
+            by_place.setdefault((document.file, path, kind), (document, []))[1].append(way)
     except TooManyPatterns:
         message = f"ways around guards can't be ruled out: {TOO_MANY_PATTERNS}"
         remedy = "merge patterns, or begin them with a folder instead of `.*` or `**`"
         main.document.tolerate(("services",), message, remedy)
 
-    for (_, path), (document, ways) in by_place.items():
+    for (_, path, _), (document, ways) in by_place.items():
         message, (remedy, needs_new_key) = _message(ways, places), _remedy(ways)
         if any(map(_was_always_refused, ways)):
             document.add_at(path, message, remedy)
@@ -64,8 +70,10 @@ def check_guards(
 
     _check_client_routes(tables, places)
     for region, kinds_by_service in services_at_other_balancers(config, tables).items():
-        if names := [name for name, kinds in kinds_by_service.items() if kinds != {"deny"}]:
-            _report_other_balancer(places.documents[region], config.regions[region], names)
+        if exposed := {
+            name: kinds for name, kinds in kinds_by_service.items() if kinds != {"deny"}
+        }:
+            _report_other_balancer(places.documents[region], config.regions[region], exposed)
 
 
 class _Place(NamedTuple):
@@ -124,7 +132,7 @@ def _message(ways: Sequence[Way], places: _Places) -> str:
             reached += f" as {outcome.server_path}"
         if own := outcome.demands.kinds:
             reached += f" after its own {describe_kinds(own)}, but"
-    lifted = describe_kinds(way.lifted)
+    lifted = f"limit {guard.label}" if way.kind == "limit" else describe_kinds(way.lifted)
     return f"in {regions}, {request} reaches {reached} without the {lifted} of {owner}"
 
 
@@ -142,10 +150,16 @@ def _remedy(ways: Sequence[Way]) -> tuple[str, bool]:
 
     labels = list(dict.fromkeys(one.guard.label for one in ways))
     paths = some_names(labels)
+    bare = list(dict.fromkeys(one.sample.path for one in ways))
     closing = {
         "order": f"put the guard of {paths} before this route, or give this one the same guard",
         "listener": f"let an earlier route respond with 403 for {paths} at this listener",
         "client": f"remove `client` from the guard of {paths}, and list its networks in `allow`",
+        "bare": (
+            f"many servers answer {bare[0]} like {bare[0]}/, so add {some_names(bare)} to the "
+            f"`path` of {'that guard' if len(bare) == 1 else 'their guards'}"
+        ),
+        "limit": f"put this route after the limited one, or give it `limits: {json.dumps(labels)}`",
         "host": f"give {paths} the same guard for this host, or respond with 403 there",
         "rewrite": f"let an earlier route respond with 403 for paths like {way.sample.path}",
         "tcp": "remove this listener, or let it forward to another port of the servers",
@@ -163,7 +177,8 @@ def _remedy(ways: Sequence[Way]) -> tuple[str, bool]:
     declaration = f"add `{line}` to this {'listener' if way.route is None else 'route'}"
     if isinstance(section, ImplicitRoute):
         declaration = f"write `routes: [{{pool: {way.pool}, {line}}}]`"
-    return "; ".join([*sentences, f"if it is meant to be open, {declaration}"]), True
+    meant = "unlimited" if way.kind == "limit" else "open"
+    return "; ".join([*sentences, f"if it is meant to be {meant}, {declaration}"]), True
 
 
 def _was_always_refused(way: Way) -> bool:
@@ -209,32 +224,40 @@ def _check_client_routes(tables: Mapping[str, RouteTable], places: _Places) -> N
 
 def services_at_other_balancers(
     config: Config, tables: Mapping[str, RouteTable]
-) -> dict[str, dict[str, set[Kind]]]:
-    """Return for each such region the guards of the services that its file doesn't list."""
+) -> dict[str, dict[str, set[Protection]]]:
+    """Return for each such region the protections of the services that its file doesn't list."""
     listed = {name: set(region.guarded_services) for name, region in config.regions.items()}
-    found: dict[str, dict[str, set[Kind]]] = {}
+    found: dict[str, dict[str, set[Protection]]] = {}
     for name, service in config.services.items():
         others = [one for one in service.regions if one not in tables and name not in listed[one]]
         if not others:
             continue
         hosts = name, *service.aliases
         own = (guard_kinds(tables[one], hosts) for one in service.regions if one in tables)
-        kinds = set[Kind](chain(*own))
+        kinds = set[Protection](chain(*own))
         # These apply nowhere if no region has a balancer of gslb.
         for route in service.http.routes_for(name) if service.http else ():
             kinds |= Demands.of_policy(route.access).kinds
             if route.refuses_all and not route.match.takes_all:
                 kinds.add("respond")
+            if route.request_edits is not None and route.request_edits.remove:
+                kinds.add("remove")
         for region in others if kinds else ():
             found.setdefault(region, {})[name] = kinds
     return found
 
 
-def _report_other_balancer(document: Document, region: RegionFile, names: Sequence[str]) -> None:
-    line = f"guarded_services: {json.dumps([*region.guarded_services, *names])}"
+def _report_other_balancer(
+    document: Document, region: RegionFile, services: Mapping[str, set[Protection]]
+) -> None:
+    line = f"guarded_services: {json.dumps([*region.guarded_services, *services])}"
+    kinds = set(chain(*services.values()))
+    rules = ["guards"] if kinds != {"remove"} else []
+    rules += ["rules in `request_headers.remove`"] if "remove" in kinds else []
     document.tolerate(
         ("region",),
-        f"the guards of {some_names(names)} don't apply here, because the balancer isn't gslb's",
-        f"give that balancer the same guards, and then add `{line}` to this file",
+        f"the {' and the '.join(rules)} of {some_names(list(services))} don't apply here, because "
+        "the balancer isn't gslb's",
+        f"give that balancer the same {'rules' if 'remove' in kinds else 'guards'}, and then add `{line}` to this file",
         remedy_version="0.5.0",
     )

@@ -11,9 +11,8 @@ from urllib.parse import urlsplit
 from gslb.balancer.routing.rewrite import canonical
 from gslb.common.text import some_names
 from gslb.config.compile.identity_fields import identity_fields
-from gslb.config.compile.plan import compile_plan
 from gslb.config.files.source import RouteList, Source
-from gslb.config.requests.table import RouteTable, route_tables
+from gslb.config.requests.table import RouteTable
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection, RegionFile
@@ -30,13 +29,15 @@ from gslb.model import ForwardAuth, Plan, Route
 
 
 def check_logins(
-    main: Source[ClusterFile], regions: Sequence[Source[RegionFile]], config: Config
+    main: Source[ClusterFile],
+    regions: Sequence[Source[RegionFile]],
+    config: Config,
+    plan: Plan,
+    tables: Mapping[str, RouteTable],
 ) -> None:
     """Report each check and each `sign_in` that would be asked to log in."""
     if not any(one.access.auth for each in config.balancers.values() for one in each.routes):
         return
-    plan = compile_plan(config)
-    tables = route_tables(config, plan)
     for name in config.services:
         _check_service(main, config, plan, tables, name)
     for routes in main.route_lists:

@@ -126,7 +126,11 @@ class LargeCluster:
         services = {}
         for number in range(SERVICES):
             chain, regions, _, _ = CHAINS[number % len(CHAINS)]
-            services[f"s{number}.example.com"] = {"regions": regions, "steering": chain}
+            services[f"s{number}.example.com"] = {
+                "regions": regions,
+                "steering": chain,
+                "failback": "immediate",
+            }
         return {
             "cluster": "size",
             "state": {"redis": [], "directory": str(self.folder / "state")},

@@ -206,6 +206,8 @@ class Draft:
 
     def _route(self, hosts: list[str] | None, segment: str, keys: Keys) -> Keys:
         match = {"path": f"/{segment}/*" if segment else "/*", **keys.get("match", {})}
+        if segment and keys.keys() & {"auth", "client_certificate", "respond"}:
+            match["path"] = [f"/{segment}", f"/{segment}/*"]  # a guard needs both
         if hosts is not None:
             match["host"] = hosts
         limits = self.every_route["limits"] + keys.get("limits", [])

@@ -361,7 +361,7 @@ def test_a_joining_region_may_have_the_errors_that_the_others_have(new_cluster):
 
 @pytest.mark.long
 def test_a_joining_standby_passes_after_it_has_waited_for_each_wave_of_edges(new_cluster):
-    cluster = join_virginia(new_cluster, VIRGINIA, steering=["failover"])
+    cluster = join_virginia(new_cluster, VIRGINIA, steering=["failover"], failback="immediate")
     output = cluster.output(*apply_command(cluster))
     assert output.count("virginia/a: trying: waiting for the clients") == 2
     assert output.count("virginia/a: passed: probes only") == 3

@@ -100,7 +100,9 @@ def test_an_automatic_undo_says_what_it_has_reopened(new_cluster):
 def test_plan_counts_a_change_of_routes_and_compares_files_by_their_names(new_cluster, tmp_path):
     cluster = new_cluster(edge_count=1, region_count=1, servers_per_region=1)
     configure(cluster)
-    set_routes(cluster, {**REST, "match": {"path": "/a/*"}, "auth": {"basic": {"file": "users"}}})
+    set_routes(
+        cluster, {**REST, "match": {"path": ["/a", "/a/*"]}, "auth": {"basic": {"file": "users"}}}
+    )
     directory = config_directory(cluster)
     shutil.copytree(directory, tmp_path / "old")
     start_of_command = "plan", "--without-secrets", "--config", str(directory)

@@ -56,7 +56,12 @@ def prepare(new_cluster, *, has_nodes=False, region_count=2, edge_count=1, **ser
     regions = cluster.topology.regions
     for region in () if has_nodes else regions:
         use_other_balancer(cluster, region)
-    defaults = {"from": "kubernetes", "namespaces": ["*"], "steering": ["failover"]}
+    defaults = {
+        "from": "kubernetes",
+        "namespaces": ["*"],
+        "steering": ["failover"],
+        "failback": "immediate",
+    }
     service = {"regions": regions, **defaults, **service}
     cluster.file("gslb.yaml").update("services", **{APPS: service})
     cluster.file("gslb.yaml").update(f"zones/{ZONE}", records=POINTERS)
@@ -311,7 +316,12 @@ def test_a_change_that_takes_all_claims_from_a_name_needs_confirmation(
     cluster, _, _ = prepare(new_cluster, namespaces=["team-a", "shop"])
     run(cluster)
     for name, settings in services.items():
-        service = {"regions": cluster.topology.regions, "steering": ["failover"], **settings}
+        service = {
+            "regions": cluster.topology.regions,
+            "steering": ["failover"],
+            "failback": "immediate",
+            **settings,
+        }
         cluster.file("gslb.yaml").update("services", **{name: service})
     cluster.file("gslb.yaml").update(f"zones/{ZONE}", records=POINTERS + records)
     assert reason in " ".join(reload(cluster, exit_code=2).split())

@@ -360,7 +360,7 @@ def test_without_spillover_the_page_also_has_the_command_that_moves_the_clients(
     "service",
     [
         {},
-        {"steering": ["failover"], "spillover": "off"},
+        {"steering": ["failover"], "spillover": "off", "failback": "immediate"},
         {"steering": ["failover"], "failback": "manual"},
     ],
     ids=["default", "no spillover", "manual failback"],
@@ -383,7 +383,7 @@ def test_monitors_that_ask_an_idle_standby_for_a_broken_url_refuse_nothing(new_c
     [
         ({"spillover": "off"}, "auto"),
         ({"failback": "manual"}, "auto"),
-        ({"spillover": "off", "steering": ["failover"]}, "30%"),
+        ({"spillover": "off", "steering": ["failover"], "failback": "immediate"}, "30%"),
     ],
     ids=["no spillover", "manual failback", "a standby that gets clients"],
 )

@@ -72,7 +72,7 @@ def test_the_preview_of_a_server_says_how_many_clients_then_move(new_cluster, sp
 
 
 def test_services_count_by_their_requests(new_cluster):
-    standby = {"regions": ["virginia", "dublin"], "steering": ["failover"]}
+    standby = {"regions": ["virginia", "dublin"], "steering": ["failover"], "failback": "immediate"}
     services = {NEAREST: {}, API: {}, "a.example.com": standby, "b.example.com": standby}
     crowds = Crowd("dublin", 6, from_s=0), Crowd("dublin", 2, from_s=0, service=API)
     cluster = serve(new_cluster, services, *crowds)

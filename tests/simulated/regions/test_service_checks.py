@@ -183,6 +183,7 @@ def test_a_service_with_an_address_of_its_own_is_checked_there(new_cluster):
         f"services/{API}",
         regions=["virginia", "dublin"],
         steering=["failover"],
+        failback="immediate",
         addresses={"virginia": [address("virginia-api")]},
     )
     start(cluster)

@@ -65,7 +65,12 @@ def test_a_reload_with_which_a_healthy_region_would_be_down_is_refused(cluster):
 
 def test_a_drain_reports_the_logins_that_it_costs_and_waits_for_the_resolvers(cluster):
     ttl = {"min": "5s", "max": "5s"}
-    shop = {"regions": ["virginia", "dublin"], "steering": ["failover"], "ttl": ttl}
+    shop = {
+        "regions": ["virginia", "dublin"],
+        "steering": ["failover"],
+        "failback": "immediate",
+        "ttl": ttl,
+    }
     cluster.file("gslb.yaml").update("services", **{"shop.example.com": shop})
     cluster.file("gslb.yaml").add(f"services/{NEAREST}/ttl", ttl)
     start(cluster)

@@ -104,7 +104,9 @@ def test_a_shared_key_is_replaced_without_cutting_off_a_node(new_cluster, key):
         cluster.file(f"{name}.key").path.write_text(name * 12)
     file.add("secrets", {"cookie": {"file": "old.key"}, "cluster": {"file": "old.key"}})
     order = {"failover": {"order": ["virginia", "dublin"]}}
-    file.update(f"services/{NEAREST}", frontdoor={"mode": "proxy"}, steering=[order])
+    file.update(
+        f"services/{NEAREST}", frontdoor={"mode": "proxy"}, steering=[order], failback="immediate"
+    )
     for region in cluster.topology.regions:  # so that forwarded requests need the signature
         cluster.file(f"{region}.yaml").update("balancer", deny=["203.0.113.0/24"])
     start(cluster)

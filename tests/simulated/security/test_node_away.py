@@ -12,7 +12,7 @@ from tests.simulation.helpers import configure, share_cookie_key, start
 from tests.simulation.processes import clock
 from tests.simulation.topology import STORE
 
-CLOSED = {"match": {"path": "/admin/*"}, "pool": "web", "allow": ["192.0.2.1/32"]}
+CLOSED = {"match": {"path": ["/admin", "/admin/*"]}, "pool": "web", "allow": ["192.0.2.1/32"]}
 REST = {"match": {}, "pool": "web"}
 OUTDATED = "serves with a configuration that may be outdated"
 BOOT_S = 0.1  # until a node has its sockets

@@ -11,7 +11,11 @@ ADA, BOB, EVE = (sha1_line(name, name) for name in ("ada", "bob", "eve"))
 
 
 def ask_for_passwords(cluster, file, region="dublin"):
-    route = {"match": {"path": "/admin/*"}, "pool": "web", "auth": {"basic": {"file": file}}}
+    route = {
+        "match": {"path": ["/admin", "/admin/*"]},
+        "pool": "web",
+        "auth": {"basic": {"file": file}},
+    }
     cluster.file(f"{region}.yaml").update("balancer", routes=[route, {"match": {}, "pool": "web"}])
 
 

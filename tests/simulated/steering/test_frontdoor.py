@@ -31,7 +31,11 @@ def test_a_service_outside_our_zones_is_served_and_fails_over(new_cluster):
     configure(cluster)
     remove_redis(cluster)
     regions = cluster.topology.regions
-    shop = {"regions": regions, "steering": [{"failover": {"order": regions}}]}
+    shop = {
+        "regions": regions,
+        "steering": [{"failover": {"order": regions}}],
+        "failback": "immediate",
+    }
     cluster.file("gslb.yaml").add(f"services/{SHOP}", shop)
     start(cluster)
 

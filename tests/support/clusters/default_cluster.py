@@ -167,6 +167,7 @@ class DefaultCluster:
                     "regions": regions,
                     "aliases": [ALIAS],
                     "steering": [{"failover": {"order": regions}}],
+                    "failback": "immediate",
                     "frontdoor": {"mode": mode},
                 }
             },

@@ -27,7 +27,7 @@ services:
           allow: [127.0.0.0/28]
           pool: web
         - {match: {path: /private}, respond: {status: 403}}
-        - {match: {path: /staff/*}, pool: web, auth: {basic: {file: htpasswd}}}
+        - {match: {path: [/staff, /staff/*]}, pool: web, auth: {basic: {file: htpasswd}}}
         - {match: {path: /old/*}, redirect: {to: "https://new.example.com{path}?{query}", prefix: /}}
         - {match: {path: /robots.txt}, respond: {status: 200, body: s3cr3t, headers: {X-Own: s3cr3t}}}
         - match: {path: /api/*, method: [PUT]}

@@ -28,6 +28,7 @@ services:
   www.example.com:
     regions: [west, east, other]
     steering: [{failover: {order: [west, east, other]}}]
+    failback: immediate
     check: {type: exec, command: [/bin/touch, FOLDER/service-checked]}
     addresses: {west: [HOST]}
     when_all_down: {fallback: [HOST]}

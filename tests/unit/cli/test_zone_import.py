@@ -317,7 +317,7 @@ def test_a_record_that_is_switched_off_gets_no_clients_unless_that_is_accepted(f
 
 
 def test_written_steering_is_never_replaced(folder):
-    folder.main.update(f"services/{WWW}", steering=["failover"])
+    folder.main.update(f"services/{WWW}", steering=["failover"], failback="immediate")
     assert "it has `steering` in gslb.yaml" in folder.refuses(latency(WWW))
     folder.imports(latency(WWW), "--accept", WWW)
     assert folder.answer(WWW, "New York") == FRANKFURT

@@ -51,7 +51,7 @@ HTTP = (
     "routes: [{match: {path: /a}, pool: p#, auth: none}, {match: {path: /b/*}, pool: p#}]}"
 )
 SHARED = (
-    "http: {routes: [{match: {path: /a/*}, pool: web, allow: [10.0.0.0/8]}, "
+    "http: {routes: [{match: {path: [/a, /a/*]}, pool: web, allow: [10.0.0.0/8]}, "
     "{match: {path: /v#/*}, pool: web, rewrite: {prefix: /w#/}}, {pool: web}]}"
 )
 # For each kind of configuration, what is replaced in these files.
@@ -78,7 +78,7 @@ VALID = {
     "guards on an ingress": {
         **IN_SERVICES,
         "web: {": "web: {virtual_hosts: true, ",
-        "east]}": f"east], {SHARED.replace('/a/*', '/a#/*')}}}",
+        "east]}": f"east], {SHARED.replace('/a', '/a#')}}}",
     },
     "patterns with a common start": {
         "  s#.example.com:": "  www.example.com:",
@@ -96,7 +96,7 @@ VALID = {
 INVALID = {
     "captured services": {**DOOR, **STICKY},
     "routes around logins": {"east]}": f"east], {HTTP}}}"},
-    "routes around lists": {**IN_SERVICES, "east]}": f"east], {SHARED.replace('/a/*', '/a#/*')}}}"},
+    "routes around lists": {**IN_SERVICES, "east]}": f"east], {SHARED.replace('/a', '/a#')}}}"},
     "unknown pools": {"pool: p#": "pool: q#"},
     "unserved names": {"host: s#.example": "host: s#.exmaple"},
     "unreachable routes": {ROUTES: ROUTES + "    - {match: {}, pool: web}\n"},

@@ -6,9 +6,9 @@ from http import HTTPStatus
 from urllib.parse import quote
 
 from gslb.balancer.proxy.exchange import Challenge, HttpExchange, LoginAdmission, OwnResponse
-from gslb.balancer.proxy.identity import CREDENTIALS, SETS_MAX, removal_of
+from gslb.balancer.proxy.identity import SETS_MAX, removal_of
 from gslb.balancer.proxy.response_writer import ResponseWriter
-from gslb.balancer.routing.rewrite import HeaderEdits
+from gslb.balancer.routing.rewrite import CREDENTIALS, HeaderEdits
 from gslb.http.client_address import address_text
 from gslb.http.forwarding import SUBREQUEST_FIELDS, response_head, split_message
 from gslb.http.request_head import HOP_BY_HOP, TARGET_BYTES_MAX

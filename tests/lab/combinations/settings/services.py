@@ -45,6 +45,7 @@ def steering(draft: Draft, value: str) -> None:
         "weighted": [{"weighted": {"weights": {"eu": 1, "us": 1}}}],
         "limit": ["failover", {"limit": {"regions": 2}}],
     }.get(value, [value])
+    draft.service.setdefault("failback", "immediate")
 
 
 @steering.promise

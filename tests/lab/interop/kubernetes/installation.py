@@ -170,7 +170,7 @@ class Installation:
     def _write_files(self):
         shutil.copytree(HELM / "example/config", self._folder / "config")
         shared = self.file("gslb.yaml")
-        shared.update(f"services/*.{ZONE}", steering=["failover"])
+        shared.update(f"services/*.{ZONE}", steering=["failover"], failback="immediate")
         shared.update(f"zones/{ZONE}", dnssec=True)
         digest = hashlib.sha256(ADMIN_TOKEN.encode()).hexdigest()
         shared.update("admin", operators={"test": {"token": f"sha256:{digest}"}})

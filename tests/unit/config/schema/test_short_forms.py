@@ -12,6 +12,7 @@ STEERING = "gslb.yaml", "steering: [nearest]"
 TTL = "gslb.yaml", "ttl: {min: 5s, max: 10s}"
 SERVERS = "east.yaml", "servers: [{host: backend.example.net, port: 80}]"
 LISTEN = "east.yaml", 'listen: ["0.0.0.0:80"]'
+FAILBACK = "failback: immediate\n    "
 RETRIES = "west.yaml", "retries: {attempts: 3}"
 CHECK = "west.yaml", "type: http, path: /health"
 
@@ -24,11 +25,11 @@ def with_text(place, text):
 @pytest.mark.parametrize(
     ("place", "short", "long"),
     [
-        (STEERING, "steering: failover", "steering: [failover]"),
+        (STEERING, FAILBACK + "steering: failover", FAILBACK + "steering: [failover]"),
         (
             STEERING,
-            "steering: {failover: {order: east}}",
-            "steering: [{failover: {order: [east]}}]",
+            FAILBACK + "steering: {failover: {order: east}}",
+            FAILBACK + "steering: [{failover: {order: [east]}}]",
         ),
         (STEERING, "overflow: {west: east}", "overflow: {west: [east]}"),
         (("gslb.yaml", "regions: [east]"), "regions: east", "regions: [east]"),

@@ -7,7 +7,6 @@ from gslb.config.validate.notes import added_notes
 from tests.support.config.config_files import EAST, changed, loaded
 
 NEAREST = "steering: [nearest]"
-FAILOVER = "steering: [failover]"
 CAUTIOUS = "      close_on_down: true\n      health: {type: http, initial: down}\n"
 WITH_TCP = EAST.replace('"0.0.0.0:80"', '"0.0.0.0:80", {address: "0.0.0.0:81", tcp: web}')
 MYSQL = EAST.replace("port: 80", "port: 3306")
@@ -25,13 +24,6 @@ def check(tmp_path):
         return grouped(note for note in added if not note.text.startswith("requests for unlisted"))
 
     return run
-
-
-def test_failover_without_a_choice_of_failback(check):
-    [note] = check(FAILOVER)
-    assert note.startswith("www.example.com: with `failover`, clients return")
-    assert check(FAILOVER, "failback: immediate") == []
-    assert check(FAILOVER, east=EAST + "failback: after 10m\n") == []
 
 
 @pytest.mark.parametrize(

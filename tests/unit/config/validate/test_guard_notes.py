@@ -1,4 +1,4 @@
-"""The notes about what guards and limits cover: each has a remedy, after which it is gone."""
+"""The notes about what guards cover: each has a remedy, after which it is gone."""
 
 import re
 
@@ -15,7 +15,6 @@ from tests.support.config.guarded_files import (
     ABUSERS,
     ADMIN,
     API,
-    BETA,
     NO_LOGIN,
     OFFICE,
     PASSWORD,
@@ -30,7 +29,6 @@ from tests.support.config.guarded_files import (
 )
 
 LITERAL = to(path="/admin") | OFFICE
-PREFIX = to(path="/admin/*") | OFFICE
 
 
 def noted(texts):
@@ -88,45 +86,13 @@ def test_services_with_the_same_note_share_it():
 
 
 @pytest.mark.parametrize(
-    "www",
-    [
-        site(PREFIX),
-        site(responding(path="/admin/*")),
-        site(PREFIX, **PASSWORD),
-        only(PREFIX, to() | ABUSERS),
-    ],
-)
-def test_an_open_path_above_a_guarded_prefix(www):
-    [note] = noted(files(www, west={"routes": []}))
-    assert note.startswith(f"{WWW}: /admin/* is guarded, but /admin is open")
-
-
-@pytest.mark.parametrize(
-    "www",
-    [
-        site(PREFIX, to(path="/admin")),
-        site(PREFIX, {"match": {"path": "/admin"}, "redirect": {"to": "/admin/"}}),
-        site(PREFIX | {"pool": "other"}),
-    ],
-)
-def test_a_path_above_a_guarded_prefix_that_is_meant_to_be_open(www):
-    assert noted(files(www)) == []
-
-
-def test_an_earlier_route_that_bypasses_a_rate_limit():
-    west = {"limits": {"login": {"rate": "1/s"}}}
-    limited = {"limits": ["login"]}
-    login, canary = to(path="/login") | limited, to("other", headers=BETA)
-    [note] = noted(files(site(canary, login), west=west))
-    assert "bypass the limits of /login, because the route for /* with the header x-beta" in note
-    assert noted(files(site(login, canary), west=west)) == []
-    assert noted(files(site(canary | limited, login), west=west)) == []
-
-
-@pytest.mark.parametrize(
     ("texts", "expected"),
     [
         (files(site(**ABUSERS), site()), f"{API}: it serves the clients in the `deny` of {WWW} /*"),
+        (
+            files(site(to(path="/admin/*") | ABUSERS)),
+            f"{WWW}: /admin serves the clients in the `deny` of {WWW} /admin/*",
+        ),
         (
             files(west=ABUSERS, east={}),
             "east: it serves the clients in the `deny` of the balancer in west",

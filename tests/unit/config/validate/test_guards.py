@@ -46,6 +46,7 @@ GUARDS = {
 GUARD = GUARDS["allow"]
 TCP = {"listen": [*LISTEN, {"address": "0.0.0.0:8000", "tcp": "twin"}]}
 INGRESS = {"pools": POOLS | {"web": POOLS["web"] | {"virtual_hosts": True}}}
+REMOVING = {"request_headers": {"remove": ["X-Role"]}}
 STRIPPING = to(path="/v1/*") | {"rewrite": {"prefix": "/"}}
 REGEX = to(path="/v1/*") | {"rewrite": {"regex": "/v1/(a)(.*)", "substitute": "/\\1\\2"}}
 MIRROR = to("other") | {"mirror": {"pool": "web"}}
@@ -379,6 +380,29 @@ def test_another_balancer_must_be_said_to_have_the_guard(guard, regions):
     assert errors_of(texts(guarded_services=[WWW])) == []
 
 
+@pytest.mark.parametrize(
+    ("www", "count"),
+    [
+        (site(**REMOVING), 1),
+        (site(to(path="/a") | REMOVING), 1),
+        (site(**REMOVING, **ABUSERS), 1),
+        (site(request_headers={"add": {"X-Site": "www"}}), 0),
+        (site(response_headers={"remove": ["Server"]}), 0),
+    ],
+)
+def test_another_balancer_must_be_said_to_remove_the_fields_of_clients(www, count):
+    def texts(**keys):
+        services = {WWW: {"regions": ["west", "cloud"]}}
+        return files(www, services=services, regions=other_balancer("cloud", **keys))
+
+    errors = errors_of(texts())
+    assert len(errors) == count
+    for error in errors:
+        assert "`request_headers.remove`" in error.message
+        assert f'`guarded_services: ["{WWW}"]`' in error.remedy
+    assert errors_of(texts(guarded_services=[WWW])) == []
+
+
 @pytest.mark.parametrize(("west", "count"), [(site(GUARD), 1), (OFFICE, 1), (ABUSERS, 0), ({}, 0)])
 def test_the_guards_in_a_regions_file_count_for_another_balancer(west, count):
     services = {WWW: {"regions": ["west", "cloud"]}}
@@ -443,7 +467,7 @@ def test_sites_with_other_clients_share_their_sign_on_service():
 
 
 def test_a_guard_in_a_region_s_file_that_protects_no_service():
-    hidden = responding(path="/.git/*")
+    hidden = responding(path=["/.git", "/.git/*"])
     [error] = errors_of(files(site(), west={"routes": [hidden]}))
     assert (error.path, error.remedy_version) == ("balancer.routes[0]", "")
     assert errors_of(files(site(hidden), only(to("other")), west={"routes": [hidden]})) == []

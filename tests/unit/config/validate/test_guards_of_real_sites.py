@@ -44,7 +44,7 @@ BLOG = site(
     to(path=like(r".*/wp-login\.php")) | PASSWORD,
     responding(path=like(r".*/xmlrpc\.php")),
     to(path="/**.php"),
-    to(path="/wp-admin/*") | PASSWORD,
+    to(path=["/wp-admin", "/wp-admin/*"]) | PASSWORD,
 )
 LOG_SEARCH = site(
     to("other", path=like("/.*/_search")),

@@ -1,0 +1,43 @@
+"""Finds the requests that get around the limits of a route, because one without limits comes first.
+
+A limit on `/login` before an unlimited catch-all is no such case: it gets all that it matches. Neither
+is a route that names a part of the limited paths, such as `/api/health` before `/api/*`.
+"""
+
+from collections.abc import Iterator
+
+from gslb.config.requests.outcome import Demands
+from gslb.config.requests.table import RouteTable, Website
+from gslb.config.requests.ways_around import HostGuard, Way, taken_requests
+from gslb.model import Route
+
+
+def ways_around_limits(table: RouteTable) -> Iterator[Way]:
+    """Yield a way for each limit that any client can avoid. The label is the name of the limit."""
+
+    def is_lost(route: Route, limited: Route) -> bool:
+        if route.limits or route.listener or route.client:
+            return False
+        return route.conditional or table.share_servers(route, limited)
+
+    taken = taken_requests(table, is_lost, lambda route: bool(route.limits) and not route.takes_any)
+    for site, limited, route, sample in taken:
+        # The operator trusts the clients of a route that demands more than the limited one.
+        demanded = Demands.of_policy(limited.access).lacks(Demands.of_policy(route.access))
+        for name in limited.limits if demanded <= {"deny"} else ():
+            if _is_missed(table, site, route, limited, name):
+                guard = HostGuard(table, site.host, limited, name)
+                yield Way("limit", table, sample, route, guard, set(), route.pools[0])
+
+
+def _is_missed(table: RouteTable, site: Website, route: Route, limited: Route, name: str) -> bool:
+    """Return whether a route needs a limit, and neither has it in another way nor does without it."""
+    balancer, section, last = table.balancer, table.section(route), site.routes[-1]
+    limit = balancer.limits[name]
+    if limit.apply == "all" or all(name in balancer.pools[one].limits for one in route.pools):
+        return False
+    if limit.concurrency is not None and not table.share_servers(route, limited):
+        return False
+    # Like `auth: none`, `limits: []` lifts what the whole site has, but not what one path has.
+    is_waived = "limits" in section.model_fields_set and last.takes_any and name in last.limits
+    return not is_waived and name not in section.may_bypass

@@ -1,0 +1,96 @@
+"""A route without limits that takes the requests of a later one with limits is an error."""
+
+import pytest
+
+from gslb.config.requests.changes import request_changes
+from tests.support.config.guarded_files import (
+    BETA,
+    OFFICE,
+    PASSWORD,
+    POOLS,
+    WWW,
+    config_of,
+    errors_of,
+    files,
+    only,
+    site,
+    to,
+)
+
+LIMITS = {
+    "tries": {"rate": "1/s"},
+    "busy": {"concurrency": 5},
+    "whole": {"rate": "9/s", "apply": "all"},
+}
+TRIES, DECLARED = {"limits": ["tries"]}, {"may_bypass": ["tries"]}
+LOGIN, API = to(path="/login") | TRIES, to(path="/api/*") | TRIES
+CANARY = to("other", headers=BETA)
+
+
+def texts(www, **west):
+    return files(www, west={"limits": LIMITS, **west})
+
+
+@pytest.mark.parametrize(
+    ("first", "limited", "sample"),
+    [
+        (CANARY, LOGIN, "/login with the header x-beta"),
+        (CANARY | {"limits": []}, LOGIN, "/login with the header x-beta"),
+        (to(path="/**.php"), API, "/api/x.php"),
+        (to("twin", path="/**.php"), API, "/api/x.php"),
+        (to("other", method="GET"), API, "/api/x"),
+    ],
+)
+def test_an_earlier_route_that_bypasses_a_rate_limit(first, limited, sample):
+    [error] = errors_of(texts(site(first, limited)))
+    assert error.path.endswith("routes[0]")
+    assert f"GET {WWW}{sample} reaches" in error.message
+    assert f"without the limit tries of {WWW} {limited['match']['path']}" in error.message
+    assert '`limits: ["tries"]`' in error.remedy
+    assert '`may_bypass: ["tries"]`' in error.remedy
+
+    for routes in (limited, first), (first | TRIES, limited), (first | DECLARED, limited):
+        assert errors_of(texts(site(*routes))) == []
+
+
+def test_a_password_can_be_guessed_on_a_route_without_the_limit():
+    [error] = errors_of(texts(site(CANARY, LOGIN, **PASSWORD)))
+    assert "without the limit tries" in error.message
+
+
+def test_a_concurrency_limit_protects_only_its_own_servers():
+    limited = API | {"limits": ["busy"]}
+    assert errors_of(texts(site(CANARY, limited))) == []
+    assert len(errors_of(texts(site(to(headers=BETA), limited)))) == 1
+
+
+@pytest.mark.parametrize(
+    "www",
+    [
+        site(LOGIN, API),
+        site(to(path="/api/health"), API),
+        site(to(path="/api/*", method="GET"), API),
+        site(to("other", path="/**.css"), API),
+        site(to(listener="office"), API),
+        site(to(client=OFFICE["allow"]), API),
+        site(CANARY | OFFICE, API),
+        site(CANARY | PASSWORD, API),
+        site(CANARY, API | {"limits": ["whole"]}),
+        site(to(path="/**.css") | {"limits": []}, to(path="/api/*"), **TRIES),
+        only(CANARY, to() | TRIES),
+    ],
+)
+def test_ordinary_routes_beside_a_limit(www):
+    assert [one for one in errors_of(texts(www)) if "limit" in one.message] == []
+
+
+def test_the_pool_of_the_earlier_route_may_have_the_limit():
+    pools = POOLS | {"other": POOLS["other"] | TRIES}
+    assert errors_of(texts(site(CANARY, LOGIN), pools=pools)) == []
+
+
+def test_a_way_around_a_limit_is_none_around_a_guard():
+    declared = texts(site(CANARY | DECLARED, LOGIN))
+    assert request_changes(config_of(texts(site(CANARY, LOGIN))), config_of(declared)) == []
+    [error] = errors_of(texts(site(CANARY | DECLARED, LOGIN | OFFICE)))
+    assert "without the `allow`" in error.message
