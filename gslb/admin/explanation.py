@@ -68,7 +68,11 @@ class ExplainedAnswer:
     """What the client gets from DNS, or from the front door."""
 
     outcome: Annotated[
-        str, doc("`steered`, `draining`, `all_down`, `no_address`, `unresolved` or `restricted`")
+        str,
+        doc(
+            "`steered`, `draining`, `all_down`, `no_address`, `withheld`, `unresolved` or "
+            "`restricted`"
+        ),
     ]
     regions: Sequence[str]
     addresses: Annotated[Sequence[str], doc("empty for the front door")]

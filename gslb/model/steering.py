@@ -199,6 +199,8 @@ class Service:
         users: For a region name, the services whose clients are redirected to it.
         ipv4_only: If not empty, ``families`` suppresses IPv6 for all clients. These are the regions
             without IPv6, or all regions for ``families: ipv4``.
+        standby_chains: Those of its chains whose standbys get no clients by an address family that
+            the primary lacks (steering/families.py). Empty unless it may have both families.
         aliases: Its public names, whose CNAMEs in other zones point here. DNS doesn't answer for
             them, so they are left out of ``repr``, from which a zone's serial is computed.
         takes_claims: Whether it has `from: kubernetes`.
@@ -223,6 +225,7 @@ class Service:
     home: str = ""
     users: tuple[str, ...] = ()
     ipv4_only: tuple[str, ...] = ()
+    standby_chains: tuple[tuple[Policy, ...], ...] = field(default=(), repr=False)
     aliases: tuple[str, ...] = field(default=(), repr=False)
     takes_claims: bool = field(default=False, repr=False)
     is_active_passive: bool = field(default=False, repr=False)
@@ -303,8 +306,9 @@ class Decision:
 
     Attributes:
         outcome: "steered", "draining" (only draining regions are left), "all_down", "no_address"
-            (no region has one of this family), "unresolved" (none is known) or "restricted" (the
-            client may get none of the regions that have one; see steering/restrictions.py).
+            (no region has one of this family), "withheld" (the regions that serve have none),
+            "unresolved" (none is known) or "restricted" (the client may get none of the regions that
+            have one; see steering/restrictions.py).
         regions: The regions, in the order of the answer.
         alternatives: Complete answers to use in turn, if any.
         addresses: Literal addresses, if the fallback applies.
@@ -320,3 +324,8 @@ class Decision:
     addresses: tuple[str, ...] = ()
     address_limit: int = 8
     trace: tuple[Note, ...] = ()
+
+    @property
+    def is_nodata(self) -> bool:
+        """Whether the answer is empty, but no error. All clients then get the same."""
+        return self.outcome in {"no_address", "withheld"}

@@ -3,9 +3,10 @@
 DNS, the front door and `explain` all use it. docs/reference/steering.md#evaluation-order describes the
 steps. Each step adds its notes to the trace.
 
-Three outcomes have no address:
+Four outcomes have no address. The first two are the same for all clients (rule 11):
 
-- "no_address" is the only NODATA that a configured name may get.
+- "no_address" is NODATA: no region has an address of the family.
+- "withheld" is NODATA until the next failover: the regions that serve lack the family.
 - "unresolved" is an error: the host name of a region's target has never been resolved.
 - "restricted" is an error: the client may get none of the regions that have an address.
 
@@ -44,9 +45,11 @@ from gslb.model.identifiers import service_key
 from gslb.model.steering import ALTERNATIVES_MAX
 from gslb.steering.claims import claimants, is_claimed_by_any, most_ready, status_for_claims
 from gslb.steering.contained_policy import contained
+from gslb.steering.families import has_family, has_only_standby_chains, primaries, up_first
 from gslb.steering.restrictions import (
     Restriction,
     fence_views,
+    fenced_groups,
     fences,
     follows_leader,
     group_key,
@@ -172,27 +175,28 @@ def decide(
         outcome = "unresolved" if unresolved else "no_address"
         return Decision(service.name, outcome, (), int(service.ttl_max_s), trace=tuple(notes))
 
-    last_resort = status.last_resort.get(service.name, ())
-    if restricted is not None:
-        last_resort = status.last_resort.get(
-            group_key(service.name, restricted.regions), last_resort
+    if family is not None and _withholds(service, family, candidates, status):
+        reason = f"IPv{family} is withheld: a region that serves has no working address of it"
+        notes.extend(
+            Note("answer", one.region.name, kept=False, reason=reason) for one in candidates
+        )
+        ttl_s, valid_until = _ttl_and_expiry(service, service.regions, status, now)
+        return Decision(
+            service.name, "withheld", (), ttl_s, valid_until=valid_until, trace=tuple(notes)
         )
 
+    # A primary that lacks the family ends this answer, too, when it returns.
+    follows_all = service.standby_chains and len(candidates) < len(service.regions)
+
     # Later steps must not see the regions that the client may not get.
-    candidates = _permitted(candidates, restricted, notes)
-    not_held = without_held(service, restricted, status)
-    candidates = _permitted(candidates, not_held, notes)
-    restricted = not_held or restricted
+    last_resort = _last_resort(service, restricted, status)
+    candidates, restricted, status = _narrow(service, candidates, restricted, status, notes)
     if not candidates:
         return Decision(service.name, "restricted", (), int(service.ttl_min_s), trace=tuple(notes))
-
-    # If no region inside a client's fence claims the name, it is steered like an unclaimed one.
-    if service.claims and is_claimed_by_any(service, candidates):
-        candidates = claimants(service, candidates, notes)
-        status = status_for_claims(service, status)
     candidates = _with_lost_family(service, candidates, lost)
 
-    ttl_s, valid_until = _ttl_and_expiry(service, candidates, status, now)
+    watched = service.regions if follows_all else [one.region for one in candidates]
+    ttl_s, valid_until = _ttl_and_expiry(service, watched, status, now)
     # Use the shortest TTL if the set of permitted regions may change.
     if restricted is not None and restricted.may_change:
         ttl_s = min(ttl_s, math.ceil(service.ttl_min_s))
@@ -281,6 +285,147 @@ def decide(
     )
 
 
+def _last_resort(service: Service, restricted: Restriction | None, status: Status) -> Sequence[str]:
+    """Return the regions that have been chosen for these clients because none is usable."""
+    for_all = status.last_resort.get(service.name, ())
+    if restricted is None:
+        return for_all
+    return status.last_resort.get(group_key(service.name, restricted.regions), for_all)
+
+
+def _narrow(
+    service: Service,
+    candidates: list[Candidate],
+    restricted: Restriction | None,
+    status: Status,
+    notes: list[Note],
+) -> tuple[list[Candidate], Restriction | None, Status]:
+    """Apply a restriction, the holds and the claims.
+
+    Returns:
+        The remaining candidates, the restriction with the holds, and the Status with the claims.
+    """
+    candidates = _permitted(candidates, restricted, notes)
+    not_held = without_held(service, restricted, status)
+    candidates = _permitted(candidates, not_held, notes)
+
+    # If no region inside a client's fence claims the name, it is steered like an unclaimed one.
+    if service.claims and is_claimed_by_any(service, candidates):
+        candidates = claimants(service, candidates, notes)
+        status = status_for_claims(service, status)
+    return candidates, not_held or restricted, status
+
+
+def _withholds(service: Service, family: int, capable: Sequence[Candidate], status: Status) -> bool:
+    """Return whether all clients get an empty answer, although the regions `capable` have the family.
+
+    Dual-stack clients then use the other family. For those with only IPv6, a resolver with DNS64 makes
+    an address from the A record, which it does only if there is no AAAA record (RFC 6147 §5.1.1).
+    """
+    if len(capable) == len(service.regions) and not (
+        family == 6
+        and status.addresses
+        and any(status.is_family_down(one.region, 6) for one in capable)
+    ):
+        return False
+    if not service.standby_chains and (
+        family == 4 or (not service.claims and any(one.state is State.UP for one in capable))
+    ):
+        return False
+
+    outcome = _outcome_without(service, family, status)
+    if outcome is None:
+        return False
+    has_fallback = addresses_of_family(service.fallback, family)
+    if outcome == "all_down" and has_fallback and not status.held.get(service.name):
+        return False
+    if service.is_active_passive or (family == 6 and outcome != "all_down"):
+        return True
+    # Failed checks never take IPv4 away (rule 1), nor IPv6 if all regions are down (rule 6). So the
+    # family must also be missing while no region is known to have failed.
+    return _outcome_without(service, family, Status(addresses=status.addresses)) is not None
+
+
+def _outcome_without(service: Service, family: int, status: Status) -> str | None:
+    """If the regions that serve lack a family, return the outcome with which they do; else None.
+
+    Fences and locations may give groups of clients different primaries. One without IPv6 is enough,
+    if all have IPv4. IPv4 counts as missing only if all lack it, since few clients can do without.
+    """
+    everybody = restriction(service, (), status, for_dns=True)
+    outcome, pool = _serving_pool(service, everybody, status)
+    if not service.standby_chains:
+        return outcome if outcome != "all_down" and not has_family(pool, family) else None
+
+    fenced = (Restriction(group, "", "") for group in fenced_groups(service))
+    pools = {pool, *(_serving_pool(service, group, status)[1] for group in fenced)} - {()}
+    lacking = []
+    for one_pool, chain in itertools.product(pools, service.standby_chains):
+        working = _with_working_family(service, family, one_pool, status)
+        for serving in primaries(chain, one_pool, family):
+            if family == 6 and not has_family(serving, 4):
+                return None
+            lacking.append(working.isdisjoint(serving))
+
+    if family == 6:
+        return outcome if any(lacking) else None
+    return outcome if lacking and all(lacking) and has_only_standby_chains(service) else None
+
+
+def _serving_pool(
+    service: Service, restricted: Restriction | None, status: Status
+) -> tuple[str, Ranking]:
+    """Like `_select_pool` for the clients with this restriction, whatever their address family."""
+    candidates = [
+        Candidate(region, (status.of(service.name, region.name) or _NO_EVIDENCE).state)
+        for region in map(status.with_addresses, service.regions)
+        if region.ipv4 or region.ipv6
+    ]
+    last_resort = _last_resort(service, restricted, status)
+    candidates, _, status = _narrow(service, candidates, restricted, status, [])
+    if service.standby_chains:
+        lost = {one.region.name for one in candidates if _has_lost(service, one.region, 4, status)}
+        candidates = _with_lost_family(service, candidates, lost)
+    outcome, pool = _select_pool(service, candidates, status, last_resort)
+    if service.standby_chains:
+        weighted = (
+            one for one in pool if traffic_weight_of(service, one.region.name, status).in_dns
+        )
+        pool = tuple(weighted) or pool
+    return outcome, most_ready(service, pool, [])
+
+
+def _with_working_family(
+    service: Service, family: int, pool: Ranking, status: Status
+) -> set[Candidate]:
+    """Return the candidates with addresses of a family, if possible only those that answer there."""
+    capable = {one for one in pool if one.region.addresses(family)}
+    if service.is_active_passive:
+        return capable
+    return {one for one in capable if not _has_lost(service, one.region, family, status)} or capable
+
+
+def _has_lost(
+    service: Service, region: Region, family: int, status: Status, *, is_internal: bool = False
+) -> bool:
+    """Return whether a region is down for one address family. An override takes precedence."""
+    return (
+        status.is_family_down(region, family, is_internal=is_internal)
+        and not (status.of(service.name, region.name) or _NO_EVIDENCE).forced
+    )
+
+
+def _follows_ipv4(service: Service, views: tuple[Hashable, ...]) -> bool:
+    """Return whether a client leaves its primary with the IPv4 clients, whatever its own family.
+
+    `views` begin with that for `by_location`, if the service has it.
+    """
+    if not service.standby_chains:
+        return False
+    location = cast("str", views[0]) if service.chains_by_location else ""
+    return service.chains_by_location.get(location, service.chain) in service.standby_chains
+
+
 def _with_leader_checks(service: str, status: Status) -> Status:
     """Return the Status for a `leader` service: its own check replaces the regions' health."""
     checks = {
@@ -347,18 +492,21 @@ def _reachable_candidates(
 
     candidates = []
     lost = set()
+    follows_ipv4 = bool(status.addresses) and _follows_ipv4(service, views)
+    own_family = family or client.family
     for region in regions:
         reachable = region.url if family is None else region.addresses(family)
         if reachable:
             health = status.of(service.name, region.name) or _NO_EVIDENCE
             candidates.append(Candidate(region, health.state))
 
-            # A region can be down for one address family only. An override takes precedence.
-            is_internal = family is not None and region.name in internal_regions
-            if not health.forced and status.is_family_down(
-                region, family or client.family, is_internal=is_internal
-            ):
-                lost.add(region.name)
+            # A region can be down for one address family only.
+            if status.addresses:
+                is_internal = family is not None and region.name in internal_regions
+                # A download mirror is skipped by the clients whose family it lacks.
+                needed = 4 if follows_ipv4 and not region.is_redirect_only else own_family
+                if _has_lost(service, region, needed, status, is_internal=is_internal):
+                    lost.add(region.name)
             if region.alias and family is not None:
                 reason = (
                     f"a CNAME to {region.alias} answers for it, unless the name has other records"
@@ -534,7 +682,7 @@ def _run_chain(
 
             # A policy that keeps no region is ignored, so that the answer is never empty.
             next_rankings.extend(
-                _up_first(kept or ranking) for kept in result.alternatives or (result.candidates,)
+                up_first(kept or ranking) for kept in result.alternatives or (result.candidates,)
             )
         rankings = next_rankings[:ALTERNATIVES_MAX]
 
@@ -557,14 +705,6 @@ def _run_chain(
             notes.append(Note("answer", candidate.region.name, kept=False, reason=reason))
         rankings = [ranking[:1] for ranking in rankings]
     return rankings, results
-
-
-def _up_first(ranking: Ranking) -> Ranking:
-    """Move the regions that are UNKNOWN behind those that are UP."""
-    for candidate in ranking:
-        if candidate.state is State.UNKNOWN:
-            return tuple(sorted(ranking, key=lambda candidate: candidate.state is State.UNKNOWN))
-    return ranking
 
 
 def _select_pool(
@@ -724,14 +864,15 @@ def _add_health_notes(
         reason = f"{health.state.value}: {health.reason}" if health.reason else health.state.value
         # The states differ only if the region is down for the client's address family.
         if candidate.state is not health.state:
-            reason = f"down for IPv{family}: none of its addresses answers"
+            lost = 4 if status.is_family_down(candidate.region, 4) else family
+            reason = f"down for IPv{lost}: none of its addresses answers"
             if candidate.region.is_redirect_only:
                 reason = f"no working IPv{family} address"
         notes.append(Note("health", name, kept, reason + (if_kept if kept else if_removed)))
 
 
 def _ttl_and_expiry(
-    service: Service, candidates: Iterable[Candidate], status: Status, now: float
+    service: Service, regions: Iterable[Region], status: Status, now: float
 ) -> tuple[int, float]:
     """Return the TTL of the answer, and the time at which the decision expires.
 
@@ -739,8 +880,8 @@ def _ttl_and_expiry(
     change is clamped between a minimum and the configured TTL.
     """
     changes_in_s = []
-    for candidate in candidates:
-        health = status.of(service.name, candidate.region.name) or _NO_EVIDENCE
+    for region in regions:
+        health = status.of(service.name, region.name) or _NO_EVIDENCE
         if health.changes_in_s is not None:
             changes_in_s.append(health.changes_in_s)
 

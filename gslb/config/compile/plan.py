@@ -50,6 +50,7 @@ from gslb.model import (
 from gslb.model.alerts import AlertRule
 from gslb.model.types import WORKERS_MAX
 from gslb.model.units import split_host_port
+from gslb.steering.families import names_with_standbys, with_standbys
 from gslb.steering.geo.centroids import continent
 from gslb.steering.geo.cities import country_of
 
@@ -379,10 +380,10 @@ def compile_service(
     )
 
     if service.families == "ipv4":
-        return replace(compiled, ipv4_only=service.regions)
-    if service.families == "together":
-        return replace(compiled, ipv4_only=compiled.without(6))
-    return compiled
+        compiled = replace(compiled, ipv4_only=service.regions)
+    elif service.families == "together":
+        compiled = replace(compiled, ipv4_only=compiled.without(6))
+    return with_standbys(compiled, apart=service.families == "apart")
 
 
 def _redirect_only(region: Region) -> Region:
@@ -437,7 +438,8 @@ def compile_zone(
 
     # Sort the services, so that their order in the file doesn't change the serial.
     by_name = sorted(services, key=lambda service: service.name)
-    content = repr((origin, primary, contact, tuple(timers.values()), image.digest, by_name))
+    soa_fields = origin, primary, contact, tuple(timers.values())
+    content = repr((*soa_fields, image.digest, by_name, *names_with_standbys(by_name)))
     digest = int.from_bytes(hashlib.blake2b(content.encode(), digest_size=4).digest(), "big")
     aliases = tuple(records.aliases().items())
 

@@ -16,6 +16,7 @@ from gslb.edge.dns.zones import Zones
 from gslb.http.request import host_name
 from gslb.model import Region, Service, SharedBytes, Spillover, Zone, closest
 from gslb.model.regions import authority
+from gslb.steering.families import with_standbys
 from gslb.steering.restrictions import follows_leader, with_fences_of
 
 
@@ -95,7 +96,7 @@ def _build_service(
         if region.name in common
         and all(_scheme_and_port(user.url_of(region)) == scheme_and_port for user in users)
     )
-    return Service(
+    service = Service(
         name,
         regions,
         with_fences_of(first.chain, users),
@@ -110,6 +111,7 @@ def _build_service(
         is_active_passive=any(user.is_active_passive for user in users),
         spillover=Spillover.strictest(users),
     )
+    return with_standbys(service, apart=not first.standby_chains)
 
 
 def authorities(

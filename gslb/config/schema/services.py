@@ -275,11 +275,12 @@ class ServiceSection(Section):
             "by region, the addresses in DNS answers for this service; default: those of the region"
         ),
     )
-    families: Literal["apart", "together", "ipv4"] = Field(
-        "apart",
+    families: Literal["apart", "together", "ipv4"] | None = Field(
+        None,
         description=(
-            "whether IPv6 addresses are answered if some region has none: `together` leaves them "
-            "out, so that IPv4 and IPv6 lead to the same region; `ipv4` never answers them"
+            "whether IPv6 addresses are answered if some region has none: `apart` steers each family "
+            "on its own, even to a standby; `together` leaves them out; `ipv4` never answers them; "
+            "default: like `apart`, but `failover` answers only the families of the region that serves"
         ),
     )
     urls: dict[Name, UrlPattern] = Field(

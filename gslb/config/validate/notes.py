@@ -43,6 +43,7 @@ from gslb.health.checks.http import HttpCheck
 from gslb.model import Plan, Policy, Service
 from gslb.steering.distance import distance_km
 from gslb.steering.engine import ADDRESSES_MAX
+from gslb.steering.families import has_only_standby_chains
 from gslb.steering.geo.centroids import centroid, radius_km
 from gslb.steering.policies.asn import Asn
 from gslb.steering.policies.cidr import Cidr
@@ -219,7 +220,7 @@ def _note_missing_families(config: Config, plan: Plan) -> Iterator[Remark]:
     """Note services whose clients get a distant region if the near one lacks their IP version."""
     affected: dict[tuple[int, tuple[str, ...]], list[str]] = {}
     for name, service in plan.services.items():
-        if name not in config.services or service.ipv4_only:
+        if name not in config.services or service.ipv4_only or has_only_standby_chains(service):
             continue
         for family in (4, 6):
             if lacking := service.without(family):

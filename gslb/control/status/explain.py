@@ -50,6 +50,7 @@ from gslb.model import (
 )
 from gslb.steering import engine
 from gslb.steering.claims import status_for_claims
+from gslb.steering.families import has_only_standby_chains
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import UNIT_BITS, client_unit
 from gslb.steering.policies.nearest import Nearest
@@ -165,7 +166,7 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
             **json_fields(location), name=inputs.locator.location_name(address, family)
         )
     # The table explains the first answer that has an address.
-    shown = next((key for key, one in decisions.items() if one.outcome != "no_address"), 4)
+    shown = next((key for key, one in decisions.items() if not one.is_nodata), 4)
     steering = _Steering(service, views, client, shown, status_for_claims(service, status))
     regions = _regions(steering, decisions[shown], inputs.evidence)
     by_leader = {}
@@ -189,7 +190,7 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
         summary=_summary(steering, decisions[shown], regions, inputs),
         reason=_reason(decisions[shown], regions),
         answers=answers,
-        family_notes=_zone_notes(service, plan) or _family_notes(service, status),
+        family_notes=_zone_notes(service, plan) or _family_notes(service, status, decisions),
         addresses_by_leader=by_leader,
         claim_note=_claim_note(query_name, service, inputs) or "",
         subnet_note=PRIVATE_SUBNET_NOTE if is_ignored else "",
@@ -288,7 +289,9 @@ def _zone_notes(service: Service, plan: Plan) -> list[str]:
     return ["its name is in none of the zones, so only the front door steers its clients"]
 
 
-def _family_notes(service: Service, status: Status) -> list[str]:
+def _family_notes(
+    service: Service, status: Status, decisions: Mapping[int | None, Decision]
+) -> list[str]:
     """Return notes on where IPv4 and IPv6 may lead to different regions, or why they can't."""
     if service.is_ipv4:
         return ["no client gets IPv6 addresses (`families: ipv4`)"]
@@ -302,7 +305,12 @@ def _family_notes(service: Service, status: Status) -> list[str]:
     in_dns = [region for region in service.regions if not region.is_redirect_only]
     for family in (6, 4):
         regions = service.without(family)
-        if regions:
+        if decisions[family].outcome == "withheld":
+            notes.append(
+                f"no client gets IPv{family} addresses now, since a region that serves has none "
+                "that works"
+            )
+        elif regions and not has_only_standby_chains(service):
             notes.append(
                 f"{some_names(regions)}: no IPv{family} address, so clients get those of another "
                 "region, and may go there"

@@ -13,6 +13,9 @@ engine for each query would be too slow, so answers are cached in two steps:
 Some policies spread the clients of one class over several regions, by a hash of the client's "hash
 unit": its /24 or /48. Their answers are cached for each class and hash unit.
 
+An empty answer is the same for all clients, and has the scope 0 (RFC 7871 §7.4). While a name has one,
+its prefix table is replaced by one with a single class, so the fast paths need no test for it.
+
 A private client subnet may be ignored in favour of the resolver's address (see
 `Locator.ignored_scope`). Its answer differs between resolvers, so none is ever cached under its key.
 The fast paths, in Python and in C, therefore find nothing, and need no test of their own.
@@ -21,6 +24,7 @@ Only the responder and its caches use this module.
 """
 
 import math
+from array import array
 from collections import deque
 from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -44,7 +48,7 @@ from gslb.steering.engine import (
     shared_addresses,
 )
 from gslb.steering.geo.locate import Locator
-from gslb.steering.geo.prefixes import ClassTable
+from gslb.steering.geo.prefixes import EMBEDDED, ClassTable
 from gslb.steering.hashing import UNIT_BITS, client_unit
 
 # The limit on cached source addresses, hash units and /16 networks, for all services together.
@@ -72,6 +76,18 @@ _BLOCK_BITS = 16
 _PRIVATE_SOURCE = 1 << 40
 # The same for a resolver that stands in for a client subnet, which gets no internal addresses.
 _STAND_IN = 1 << 41
+# The key of an empty answer, which no real class has, and a table that gives it to all IPv4 clients.
+_EVERYBODY = EMBEDDED
+_ONE_CLASS = ClassTable(
+    starts4=array("I", [0]),
+    classes4=array("B", [_EVERYBODY]),
+    starts6=(),
+    lows6={},
+    classes6=(),
+    views=(),
+    unlocated=_EVERYBODY,
+    firsts4=array("I", [0, 1]),
+)
 # The name `*.` in wire form. In the cache, it stands for every name below a wildcard.
 _WILDCARD_NAME = b"\1*\0"
 # What precedes the data of a record: a pointer to its owner, its type, class, TTL and length.
@@ -202,7 +218,7 @@ class SteeredName:
         keys: Maps a source address to its cache key.
         blocks: Maps the first two bytes of an IPv4 address to its class and its scope, if the whole
             /16 lies within one class.
-        table: The service's prefix table, or None until it is built.
+        table: The service's prefix table, or None until it is built. See also `_ONE_CLASS`.
         longest: The maximum size of an answer after the question, without its OPT record.
     """
 
@@ -263,6 +279,8 @@ class SteeredName:
         self.ready.clear()
         self.by_decision.clear()
         self.hashed.clear()
+        if self.table is _ONE_CLASS:
+            self.table = None
 
 
 class SteeredAnswers:
@@ -471,6 +489,9 @@ class SteeredAnswers:
         Raises:
             CacheMissLimitError: The answer isn't cached, and a flood leaves no time to build it.
         """
+        if steered.table is _ONE_CLASS:
+            return next(steered.ready[_EVERYBODY]), _EVERYBODY, 0
+
         service = steered.service
         class_id, views, scope = self.locator.find(service.name, address, family, source_length)
         if is_stand_in:
@@ -501,7 +522,8 @@ class SteeredAnswers:
                 else:
                     answer = self.by_source(steered, resolver, now)
                 # With the scope 0, the service gives all clients and resolvers the same answer.
-                return answer, None, private if scope or answer.hashed else 0
+                differs = (scope or answer.hashed) and steered.table is not _ONE_CLASS
+                return answer, None, private if differs else 0
 
             self.prepare()
             self._count_answer()
@@ -515,11 +537,16 @@ class SteeredAnswers:
                 steered.hashed.add(class_id)
                 key = class_id, unit
 
+            if decision.is_nodata:
+                key, scope = _EVERYBODY, 0
+
             decision = replace(decision, valid_until=math.inf, trace=())
             rotation = steered.by_decision.get(decision)
             if rotation is None:
                 rotation = steered.by_decision[decision] = self._encode_rotation(steered, decision)
             steered.ready[key] = rotation
+            if decision.is_nodata:
+                steered.table = _ONE_CLASS
 
         answer = next(rotation)
         # A hashed answer is valid only for the client's hash unit, so its scope can't be wider.
@@ -550,17 +577,17 @@ class SteeredAnswers:
     ) -> CachedAnswer:
         """Encode one answer: the addresses of `regions`, those of the fallback, or a CNAME.
 
-        If the targets of all regions are host names without an address of this family, the answer
-        is negative. It is an error if they can't be resolved, or if the client may get none of
+        The answer is negative if the family is withheld, or if the targets of all regions are host
+        names without it. It is an error if they can't be resolved, or if the client may get none of
         them.
         """
         response = steered.response
         addresses = None
         region = regions[0] if regions and not decision.addresses else None
 
-        if decision.outcome == "no_address" and response.negative is not None:
+        if decision.is_nodata and response.negative is not None:
             response = Response(answer=response.answer, authority=[response.negative])
-        elif decision.outcome in {"no_address", "unresolved", "restricted"}:
+        elif decision.is_nodata or decision.outcome in {"unresolved", "restricted"}:
             response = Response(SERVFAIL)
         elif region is not None and region.alias and response.may_alias:
             alias = RRset(steered.owner, CNAME, decision.ttl_s, (wire_name(region.alias),))
@@ -574,6 +601,13 @@ class SteeredAnswers:
         if steered.response.signed_owner is not None and response.rcode != SERVFAIL:
             response = with_signatures(steered.response, response, regions, decision)
             addresses = None
+        if decision.outcome == "withheld":
+            # The family may be back after the next failover. The NSEC record must expire with the
+            # SOA, because a resolver makes further negative answers from it (RFC 8198, RFC 9077).
+            response.authority = [
+                replace(rrset, ttl_s=min(rrset.ttl_s, decision.ttl_s))
+                for rrset in response.authority
+            ]
         if response.authority or response.rcode == SERVFAIL:
             self._with_denials.add(steered)
 

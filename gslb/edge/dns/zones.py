@@ -33,6 +33,7 @@ from gslb.errors import WireError
 from gslb.model import RegionAddresses, Service, World, Zone, ZoneUpdates
 from gslb.model.steering import Claims
 from gslb.model.zones import LABEL_BYTES_MAX, NAME_BYTES_MAX
+from gslb.steering.families import names_with_standbys
 
 # At most this many CNAME and ALIAS records are followed inside our zones.
 CHAIN_MAX = 8
@@ -422,7 +423,8 @@ class Zones:
         aliased = self.aliased_services(zone)
         targets = {owner: service.name for owner, service in aliased.items()}
         services = {service.name: service for service in aliased.values()}
-        content = repr((zone.origin, zone.serial, zone.image.digest, targets, services))
+        standbys = names_with_standbys(services.values())
+        content = repr((zone.origin, zone.serial, zone.image.digest, targets, services, *standbys))
         return blake2b(content.encode(), digest_size=16).hexdigest()
 
     def use_signatures(self, world: World) -> SignatureChanges:

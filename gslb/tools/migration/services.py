@@ -63,7 +63,7 @@ def imported_services(
         both = _both_families(name, ipv4, ipv6, notes)
         if both:
             routes[name] = _with_one_check(name, both, regions, notes)
-            families[name] = "ipv4" if not ipv6 and _has_host_names(ipv4.values()) else ""
+            families[name] = _families(ipv4, ipv6, both)
         else:
             notes.add_difference(name, "its records lead to no addresses", "it is left out")
 
@@ -76,6 +76,15 @@ def imported_services(
         )
         for name in routes
     }
+
+
+def _families(
+    ipv4: Mapping[GeoScope, TierList], ipv6: Mapping[GeoScope, TierList], both: Routes
+) -> str:
+    """Return the `families` setting with which each family is steered as at Route 53."""
+    if not ipv6 and _has_host_names(ipv4.values()):
+        return "ipv4"
+    return "apart" if any(len(routes) > 1 for routes in both.values()) else ""
 
 
 def _endpoints(routes: Routes) -> list[Endpoint]:

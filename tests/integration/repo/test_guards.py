@@ -51,7 +51,7 @@ GUARDS = [
     Guard(
         1,
         "gslb/steering/engine.py",
-        "_up_first(kept or ranking)",
+        "up_first(kept or ranking)",
         "kept",
         "tests/unit/steering/test_engine.py",
     ),
@@ -62,6 +62,13 @@ GUARDS = [
         "in leaving.items()}",
         "tests/unit/steering/test_engine.py",
         simulated="test_1_a_client_for_which",
+    ),
+    Guard(
+        1,
+        "gslb/steering/engine.py",
+        '(family == 6 and outcome != "all_down")',
+        'outcome != "all_down"',
+        "tests/unit/steering/test_families.py",
     ),
     Guard(
         2,

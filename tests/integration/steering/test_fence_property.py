@@ -205,7 +205,7 @@ def dns_regions(responder, name, kind, client):
         reply = dns.message.from_wire(
             responder.respond(dns.message.make_query(name, kind).to_wire(), client, "tcp", 0)
         )
-        assert reply.answer or reply.rcode() == dns.rcode.SERVFAIL
+        assert reply.answer or reply.rcode() == dns.rcode.SERVFAIL or kind == "AAAA"
         regions |= {
             f"r{str(record).replace(':', '.').rpartition('.')[2]}"
             for rrset in reply.answer

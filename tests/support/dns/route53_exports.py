@@ -113,6 +113,12 @@ class Imported:
             },
         )
 
+    def has_lost_ipv6(self, name, status):
+        """Whether the regions with IPv6 are all down, while another one is up."""
+        regions = [status.with_addresses(region) for region in self.plan.services[name].regions]
+        up = [region for region in regions if status.of(name, region.name).state is State.UP]
+        return bool(up) and not any(region.ipv6 for region in up)
+
     def answers(self, name, kind, client, status, expected=frozenset()):
         """The possible answers. Where a hash decides, more clients are tried until all `expected` ones were seen."""
         service = self.plan.services[name]
@@ -152,6 +158,8 @@ def assert_same_answers(directory, records, checks, names=(WWW,)):
                 names, ("A", "AAAA"), clients.items()
             ):
                 expected = theirs.answers(name, Query(kind, client, dead))
+                if kind == "AAAA" and ours.has_lost_ipv6(name, status):
+                    expected = {frozenset()}  # Route 53 answers with dead addresses
                 where = f"{name} {kind} from {city}, while these are dead: {sorted(dead)}"
                 # nobody knows which of them Route 53 would choose
                 if by_distance and not client.point:

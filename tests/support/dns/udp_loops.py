@@ -6,6 +6,7 @@ import random
 import socket
 import struct
 from collections.abc import Sequence
+from dataclasses import replace
 from types import ModuleType
 
 from gslb.common.limit_log import LimitLog
@@ -28,9 +29,11 @@ from gslb.model import (
     ZoneUpdates,
 )
 from gslb.steering.engine import views
+from gslb.steering.families import with_standbys
 from gslb.steering.geo.locate import Locator, chain_key
 from gslb.steering.geo.prefix_image import pack, unpack
 from gslb.steering.geo.prefixes import build
+from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.weighted import Weighted
 from tests.support.dns.zones import make_zone
@@ -55,6 +58,10 @@ SERVICES = (
     Service("wide.example.com", REGIONS, (Nearest(distance="great_circle"),)),
     Service("turns.example.com", REGIONS[:3], (Weighted(by="answer"),)),
     Service("hashed.example.com", REGIONS[:3], (Weighted(),)),
+    with_standbys(
+        Service("standby.example.com", (replace(REGIONS[0], ipv6=()), REGIONS[1]), (Failover(),)),
+        apart=False,
+    ),
 )
 RECORDS = (
     Record("a-z.example.com", "A", 60, "192.0.2.25"),

@@ -54,7 +54,7 @@ def test_there_is_always_an_answer_and_it_is_inside_the_fence():
 
 def test_ipv6_never_leads_to_a_region_without_the_name():
     assert answer((None, "all"), family=6) == ""
-    assert answer(("none", "all"), family=6) == "a"
+    assert answer(("none", "all"), family=6) == ""
 
 
 def test_sessions_see_a_region_without_the_name_as_down():

@@ -230,9 +230,9 @@ def test_no_address_only_if_no_region_has_one() -> None:
         assert decision.trace
 
 
-def test_a_healthy_region_without_the_family_does_not_hide_that_the_others_are_down() -> None:
+def test_ipv6_is_withheld_while_only_a_region_without_it_is_up() -> None:
     decision = decide(family=6, cluster_status=status(eu=State.DOWN, us=State.DOWN, ap=State.UP))
-    assert (decision.outcome, names(decision)) == ("all_down", ["eu"])
+    assert (decision.outcome, names(decision)) == ("withheld", [])
 
 
 # How much an answer holds
@@ -519,6 +519,13 @@ def test_never_empty_while_a_region_has_an_address(
     able = [
         region for region in service.regions if (region.addresses(family) if family else region.url)
     ]
+    if decision.outcome == "withheld":
+        # Only IPv6, for all clients, and only while IPv4 leads to a better region.
+        over_ipv4 = decide(service, location, 4, cluster_status, tuple(last_good), unit)
+        assert (family, names(over_ipv4), decision.regions) == (6, ["ap"], ())
+        assert over_ipv4.outcome != "all_down"
+        assert decide(service, None, 6, cluster_status, tuple(last_good)).outcome == "withheld"
+        return
     assert (decision.outcome == "no_address") == (not able)
     assert bool(decision.regions or decision.addresses) == bool(able)
     assert {note.region for note in decision.trace} == {region.name for region in service.regions}
@@ -938,7 +945,7 @@ def test_if_all_regions_wait_the_one_that_served_last_keeps_the_clients():
 
 def test_a_region_that_waits_is_not_answered_for_a_family_that_the_others_lack():
     states = held("eu", "us", eu=State.DRAINING, us=State.DRAINING, ap=State.UP)
-    assert decide(cluster_status=states, family=6).outcome == "restricted"
+    assert decide(cluster_status=states, family=6).outcome == "withheld"
 
 
 def test_a_region_that_waits_keeps_the_clients_that_a_fence_confines_to_it():

@@ -122,7 +122,8 @@ class LimitedAnswers:
         health = tuple(status.of(service.name, region.name) for region in service.regions)
         special = status.leaders, status.last_resort, status.held
         is_special = any(service.name in by_service for by_service in special)
-        return repr(service if is_special else replace(service, name="", urls={})), health
+        settings = repr(service if is_special else replace(service, name="", urls={}))
+        return settings, bool(service.standby_chains), health
 
     def _distinct_answers(self, service: Service, family: int) -> Iterator[frozenset[str]]:
         seen = set()

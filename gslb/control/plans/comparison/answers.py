@@ -249,7 +249,8 @@ def regions_of(
         status: The Status to steer by.
     """
     service = replace(service, regions=tuple(map(_with_placeholder_address, service.regions)))
-    family: int | None = 4 if any(region.ipv4 for region in service.regions) else 6
+    has_ipv4 = any(region.ipv4 for region in service.regions)
+    family: int | None = 4 if has_ipv4 and not _is_withheld(service, 4, status) else 6
     if any(region.is_redirect_only for region in service.regions):
         family = None  # as at the front door
     by_network = {network: views(service, network) for network in networks}
@@ -270,6 +271,26 @@ def regions_of(
     return tuple(client_regions)
 
 
+def _is_withheld(service: Service, family: int, status: Status) -> bool:
+    """Return whether all clients get an empty answer, because a primary lacks the family."""
+    if not service.standby_chains:
+        return False
+    decision = decide(service, views(service, ClientNetwork()), Client(0), family, status, 0.0)
+    return decision.outcome == "withheld"
+
+
+def address_types(service: Service) -> frozenset[int]:
+    """Return which of A and AAAA a service is known to answer while no region has failed."""
+    if service.standby_chains:
+        service = replace(service, regions=tuple(map(_with_placeholder_address, service.regions)))
+    has_ipv6 = service.has(6) and any(region.ipv6 for region in service.regions)
+    return frozenset(
+        kind
+        for kind, family, is_configured in ((A, 4, service.has(4)), (AAAA, 6, has_ipv6))
+        if is_configured and not _is_withheld(service, family, Status())
+    )
+
+
 def _with_placeholder_address(region: Region) -> Region:
     """Give a region a placeholder address if its addresses are known only at run time."""
     return replace(region, ipv4=("192.0.2.1",)) if region.names and not region.ipv4 else region
@@ -288,11 +309,6 @@ def _record_types_by_name(plan: Plan, zones: Zones, skipped_zones: AbstractSet[s
             names[name] = kinds
 
     for service in plan.services.values():
-        types = set()
-        if service.has(4):
-            types.add(A)
-        if any(region.ipv6 for region in service.regions) and service.has(6):
-            types.add(AAAA)
         name = wire_name(service.name)
-        names[name] = names.get(name, frozenset()) | types
+        names[name] = names.get(name, frozenset()) | address_types(service)
     return names

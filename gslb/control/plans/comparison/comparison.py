@@ -11,6 +11,7 @@ from gslb.control.plans.comparison.answers import (
     Recent,
     Regions,
     SampleAnswers,
+    address_types,
     answers,
     sample_size,
 )
@@ -225,13 +226,7 @@ def compare_plans(
 
 def _names_key(plan: Plan) -> object:
     """Return a key that is equal for Plans that answer the same names."""
-    families = {
-        name: {
-            (bool(region.ipv4 or region.names), bool(region.ipv6), service.has(6))
-            for region in service.regions
-        }
-        for name, service in plan.services.items()
-    }
+    families = {name: address_types(service) for name, service in plan.services.items()}
     return families, {name: zone.image.digest for name, zone in plan.zones.items()}
 
 

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from gslb.edge.dns import speedups, steered_answers
-from gslb.edge.dns.wire import TXT, encode_name
+from gslb.edge.dns.wire import AAAA, TXT, encode_name
 from gslb.model import Status, World, ZoneUpdates
 from gslb.steering.engine import decide
 from tests.support.dns.udp_loops import (
@@ -59,6 +59,19 @@ def test_common_queries_are_answered_without_python(compiled):
     compiled.server.respond = lambda *_: None
     assert compiled.exchange(batch) == expected
     assert len(expected) == len(batch)
+
+
+def test_a_withheld_family_is_answered_without_python(compiled):
+    batch = [
+        (CLIENT, query("standby.example.com", kind=AAAA, options=options))
+        for options in (None, SUBNET, option(8, b"\0\1\x18\0\xc8\6\7"))
+    ]
+    with UdpEdge(None) as python:
+        expected = python.exchange(batch)
+    compiled.exchange(batch)
+    compiled.server.respond = lambda *_: None
+    assert compiled.exchange(batch) == expected
+    assert [wire[6:10] for _, wire in expected] == [b"\0\0\0\1"] * 3, "only the SOA"
 
 
 def test_no_objects_or_references_are_leaked(compiled):

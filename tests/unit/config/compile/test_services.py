@@ -4,7 +4,8 @@ import pytest
 
 from gslb.config.compile.plan import compile_plan
 from gslb.config.validate.notes import notes
-from gslb.model import RegionAddresses, Status
+from gslb.model import Client, ClientNetwork, RegionAddresses, Status
+from gslb.steering.engine import decide, views
 from tests.support.config.config_files import CLUSTER, EAST, WEST, loaded, problems
 
 OWN = "    addresses: {east: [198.51.100.20]}\n"
@@ -135,6 +136,24 @@ def test_a_region_without_a_family_is_noted(tmp_path):
     (note,) = noted()
     assert note.startswith("www.example.com: east has no IPv6 address")
     assert noted(www="    families: together\n") == []
+
+
+def with_failover(folder, *keys):
+    settings = "\n    ".join(("[{failover: {order: [east]}}]", *keys))
+    return loaded(folder, {"gslb.yaml": CLUSTER.replace("[nearest]", settings)})
+
+
+def test_failover_keeps_the_families_with_the_primary_unless_they_are_apart(tmp_path):
+    serials = set()
+    for keys, outcome in (((), "withheld"), (("families: apart",), "steered")):
+        config = with_failover(tmp_path, *keys)
+        compiled = compile_plan(config, generation=1, region=None, geo=None)
+        service = compiled.services["www.example.com"]
+        decision = decide(service, views(service, ClientNetwork()), Client(0), 6, Status(), 0.0)
+        assert decision.outcome == outcome
+        assert any("no IPv6" in note for note in notes(config)) == bool(keys)
+        serials.add(compiled.zones["example.com"].serial)
+    assert len(serials) == 2, "secondaries and the signer must notice the setting"
 
 
 # Wildcards

@@ -29,6 +29,7 @@ from gslb.model import (
     TrafficWeight,
     World,
 )
+from gslb.steering.families import with_standbys
 from gslb.steering.geo.locate import Locator
 from gslb.steering.policies.cidr import Cidr
 from gslb.steering.policies.failover import Failover
@@ -187,8 +188,7 @@ def test_a_region_without_an_address_of_the_family_is_no_candidate_for_it():
         "answers"
     ]
     assert answers["A"]["regions"] == ["us"]
-    assert answers["AAAA"]["regions"] == ["eu"]  # fail open: no other region has one
-    assert answers["AAAA"]["outcome"] == "all_down"
+    assert (answers["AAAA"]["outcome"], answers["AAAA"]["regions"]) == ("withheld", [])
 
 
 @pytest.mark.parametrize(
@@ -390,3 +390,16 @@ def test_a_private_subnet_refers_to_the_resolver(client, is_ignored):
     given = knowledge(Cidr({"10.1.0.0/16": ("us",)}), eu="up", us="up")
     note = explain(given, "www.example.com", client, 0.0).subnet_note
     assert ("resolver" in note) == is_ignored
+
+
+def test_a_withheld_family_is_explained():
+    inputs = knowledge(Failover(("us",)), eu="up", us="up")
+    services = inputs.world.plan.services
+    services["www.example.com"] = with_standbys(services["www.example.com"], apart=False)
+    explanation = explain(inputs, "www.example.com", "2001:db8::7", 0.0)
+    answer = explanation.answers["AAAA"]
+    assert (answer.outcome, answer.addresses, answer.ttl_s, answer.scope) == ("withheld", [], 10, 0)
+    assert explanation.summary == "This client is sent to us, and is served there."
+    assert explanation.family_notes == [
+        "no client gets IPv6 addresses now, since a region that serves has none that works"
+    ]

@@ -961,7 +961,7 @@ def test_every_client_inside_the_answered_scope_gets_that_answer(
         answer = tools.ask(responder, "www.example.com", kind, **tools.subnet(f"{text}/{length}"))
         addresses = tools.addresses(answer)
         scope = tools.ecs(answer).scopelen
-        assert addresses
+        assert addresses or (kind, scope) == ("AAAA", 0)
         start = address >> bits - scope << bits - scope
         for offset in [
             0,
@@ -995,8 +995,9 @@ def _embedding(rng: random.Random) -> int:
     )
 
 
-def test_a_region_without_the_family_is_never_answered_and_never_nodata(tools):
-    """Negatives never depend on the client: over every state, AAAA is answered while one region has an address."""
+def test_aaaa_is_empty_only_while_a_region_without_ipv6_is_the_best(tools):
+    """Negatives never depend on the client."""
+    ranks = {State.UP: 0, State.UNKNOWN: 0, State.DRAINING: 1, State.DOWN: 2}
     # the first has none
     service = Service("www.example.com", (tools.AP, tools.EU, tools.US), (Nearest(),))
     for states in itertools.product(State, repeat=3):
@@ -1007,10 +1008,10 @@ def test_a_region_without_the_family_is_never_answered_and_never_nodata(tools):
             }
         )
         responder = tools.make(service, status=status).responder
+        *with_ipv6, without = (ranks[state] for state in states)
         for net in (DE, US, IN):
-            assert tools.addresses(
-                tools.ask(responder, "www.example.com", "AAAA", **tools.subnet(net))
-            )
+            answer = tools.ask(responder, "www.example.com", "AAAA", **tools.subnet(net))
+            assert bool(tools.addresses(answer)) == (min(with_ipv6) <= without)
 
 
 # Dynamic updates

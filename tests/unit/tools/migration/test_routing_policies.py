@@ -230,6 +230,13 @@ def test_both_families_of_a_record_are_one_region(tmp_path):
     ]
 
 
+def test_families_with_different_records_stay_apart(tmp_path):
+    ipv6 = record(WWW, "2001:db8::2", kind="AAAA")
+    edge = imported(tmp_path, [*pair(WWW, ONE, TWO), ipv6])
+    assert edge.config.services[WWW].families == "apart"
+    assert answers(edge, kind="AAAA") == {"2001:db8::2"}
+
+
 def test_a_cname_to_another_zone_stays_one(tmp_path):
     records = [
         record(WWW, f"{host}.", kind="CNAME", Weight=1) for host in (BALANCER, OTHER_BALANCER)

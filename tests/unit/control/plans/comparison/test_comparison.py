@@ -11,6 +11,7 @@ from gslb.control.plans.comparison.comparison import Comparison, Move, compare, 
 from gslb.edge.dns.zone_image import pack
 from gslb.model import Location, Plan, Region, Service, SharedBytes, Zone
 from gslb.model.answer_sample import AnswersResponse
+from gslb.steering.families import with_standbys
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import client_unit
 from gslb.steering.policies.cidr import Cidr
@@ -65,6 +66,18 @@ def test_equal_plans_change_nothing():
     difference = changes(plan(records={b"": [TXT]}), plan(records={b"": [TXT]}))
     assert not list(difference.effects())
     assert accepted(difference, 0.0) == []
+
+
+def test_a_new_primary_shows_its_clients_and_the_family_that_it_lacks():
+    def with_primary(name, regions=(EU, US)):
+        made = plan(Failover((name,)), regions=regions)
+        return replace(made, services={WWW: with_standbys(made.services[WWW], apart=False)})
+
+    assert changes(with_primary("eu"), with_primary("us")).lost == {WWW: ("AAAA",)}
+    regions = replace(EU, ipv4=()), US
+    difference = changes(with_primary("us", regions), with_primary("eu", regions))
+    assert difference.lost == {WWW: ("A",)}
+    assert [(move.old, move.new) for move in difference.moves[WWW]] == [("us", "eu")]
 
 
 def test_a_weight_moves_its_share_of_the_clients():

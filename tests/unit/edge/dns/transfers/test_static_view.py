@@ -10,12 +10,14 @@ from gslb.model import (
     Location,
     Region,
     RegionAddresses,
+    RegionStatus,
     SecondaryView,
     Service,
     State,
     Status,
     WhenAllDown,
 )
+from gslb.steering.families import with_standbys
 from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.geo import Geo
 from gslb.steering.policies.limit import Limit
@@ -105,7 +107,7 @@ def test_regions_that_are_down_are_left_out():
 
 
 def test_health_never_leaves_a_name_without_addresses():
-    assert ends(view(status=down("eu")), AAAA) == [1], "no other region has one"
+    assert ends(view(status=down("eu", "us", "ap")), AAAA) == [1]
     assert ends(view(status=down("eu", "us", "ap"))) == [1, 2, 3]
     fallback = {"when_all_down": WhenAllDown.FALLBACK, "fallback": ("192.0.2.99",)}
     assert ends(view(status=down("eu", "us", "ap"), **fallback)) == [99]
@@ -119,3 +121,13 @@ def test_a_cname_follows_health():
 def test_a_dynamic_record_beside_a_cname_is_left_out():
     rrsets = {CNAME: RRset(OWNER, CNAME, 60, (b"\1x\0",)), TXT: RRset(OWNER, TXT, 60, (b"\1x",))}
     assert static_sets(OWNER, rrsets, None, Status()) == {CNAME: rrsets[CNAME]}
+
+
+@pytest.mark.parametrize(
+    ("order", "down", "ipv4", "ipv6"),
+    [((US, EU), "", [2], []), ((US, EU), "us", [1], [1]), ((EU, US), "eu", [2], [])],
+)
+def test_it_has_only_the_families_of_the_region_that_serves(order, down, ipv4, ipv6):
+    service = with_standbys(Service("www.example.com", order, (Failover(),)), apart=False)
+    rrsets = static_sets(OWNER, {}, service, Status(regions={down: RegionStatus(State.DOWN)}))
+    assert (ends(rrsets), ends(rrsets, AAAA)) == (ipv4, ipv6)
