@@ -13,7 +13,7 @@ from gslb.control.failback.record import (
     KEPT,
     WITH_CLIENTS,
     NewHold,
-    Phase,
+    RegionPhase,
     RegionRecord,
     ServiceRecord,
     Sighting,
@@ -29,7 +29,7 @@ from gslb.model import OverrideTarget, Plan, Service, Status, service_key
 from gslb.runtime.context import NodeContext
 from gslb.steering.standbys import is_lost, usual_regions
 
-_WAITING = frozenset({Phase.FAILING, Phase.UNPROVEN})
+_WAITING = frozenset({RegionPhase.FAILING, RegionPhase.UNPROVEN})
 
 
 class EdgeHolds:
@@ -177,7 +177,7 @@ class EdgeHolds:
         )
         # Of three regions, an idle standby must be held at once if a drain passes it over.
         self._witnesses.is_urgent = any(
-            self.records[service.name].of(region).phase is not Phase.IDLE
+            self.records[service.name].of(region).phase is not RegionPhase.IDLE
             or len(service.regions) > 2
             for service in (self._services if self.lost else ())
             for region in service.region_names.difference(status.held.get(service.name, ()))
@@ -191,7 +191,7 @@ class EdgeHolds:
             for region, one in record.regions.items():
                 yield service_key(service, region), one
 
-    def keys_in(self, *phases: Phase) -> tuple[str, ...]:
+    def keys_in(self, *phases: RegionPhase) -> tuple[str, ...]:
         """Return each `service@region` in one of these phases."""
         return tuple(key for key, one in self._regions() if one.phase in phases)
 
@@ -205,7 +205,7 @@ class EdgeHolds:
 
     def with_clients(self) -> dict[str, tuple[str, ...]]:
         """Return the regions that have the clients of each service, or had them last."""
-        phases = WITH_CLIENTS - {Phase.DRAINED}
+        phases = WITH_CLIENTS - {RegionPhase.DRAINED}
         return {name: one.in_phases(phases) for name, one in self.records.items()}
 
     def last_resort(self) -> dict[str, tuple[str, ...]]:
@@ -213,7 +213,7 @@ class EdgeHolds:
         return {
             name: regions
             for name, regions in self.with_clients().items()
-            if self.records[name].in_phases({Phase.STRANDED})
+            if self.records[name].in_phases({RegionPhase.STRANDED})
         }
 
     # The state file
@@ -223,8 +223,8 @@ class EdgeHolds:
         state = SavedServing(
             regions={name: regions for name, regions in self.with_clients().items() if regions},
             epochs={name: epoch for name, epoch in epochs.items() if epoch and epoch != NO_EPOCH},
-            taken_out=self.keys_in(Phase.TAKEN_OUT),
-            vacated=self.keys_in(Phase.VACATED),
+            taken_out=self.keys_in(RegionPhase.TAKEN_OUT),
+            vacated=self.keys_in(RegionPhase.VACATED),
             seen_lost=tuple(key for key, one in self._regions() if one.was_seen_lost),
             edges=tuple(sorted(self._losses.heard_edges)) if self.records else (),
         )
@@ -236,12 +236,12 @@ class EdgeHolds:
         saved = self._saved = from_json(SavedServing, document)
         self._losses.heard_edges = frozenset(saved.edges)
         phases = {
-            service_key(service, region): Phase.SERVING
+            service_key(service, region): RegionPhase.SERVING
             for service, regions in saved.regions.items()
             for region in regions
         }
-        phases |= dict.fromkeys(saved.taken_out, Phase.TAKEN_OUT)
-        phases |= dict.fromkeys(saved.vacated, Phase.VACATED)
+        phases |= dict.fromkeys(saved.taken_out, RegionPhase.TAKEN_OUT)
+        phases |= dict.fromkeys(saved.vacated, RegionPhase.VACATED)
         seen_lost = set(saved.seen_lost)
         by_service: dict[str, dict[str, RegionRecord]] = {}
         for key, phase in phases.items():
@@ -262,4 +262,4 @@ def _first_record(service: Service, *, was_automatic: bool) -> ServiceRecord:
     if not was_automatic:
         return ServiceRecord()
     usual = filter(service.has_manual_failback_in, usual_regions(service, held=()))
-    return ServiceRecord(dict.fromkeys(usual, RegionRecord(Phase.VACATED)))
+    return ServiceRecord(dict.fromkeys(usual, RegionRecord(RegionPhase.VACATED)))

@@ -37,7 +37,7 @@ RETURN_TOGETHER_S = 10.0
 SELF_DRAIN_S = 5.0
 
 
-class Phase(Enum):
+class RegionPhase(Enum):
     """The state of one region for one service."""
 
     IDLE = auto()  # it has no clients
@@ -54,8 +54,10 @@ class Phase(Enum):
 
 
 # In these, the region gets its clients although it isn't up: see "patience" in health/precedence.py.
-KEPT = frozenset({Phase.UNCHECKED, Phase.FAILING, Phase.UNPROVEN, Phase.NEVER_REACHED})
-WITH_CLIENTS = KEPT | {Phase.SERVING, Phase.STRANDED, Phase.DRAINED}
+KEPT = frozenset(
+    {RegionPhase.UNCHECKED, RegionPhase.FAILING, RegionPhase.UNPROVEN, RegionPhase.NEVER_REACHED}
+)
+WITH_CLIENTS = KEPT | {RegionPhase.SERVING, RegionPhase.STRANDED, RegionPhase.DRAINED}
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,14 +71,14 @@ class RegionRecord:
         was_seen_lost: This edge has seen it fail, and has learned nothing since, as after a restart.
     """
 
-    phase: Phase = Phase.IDLE
+    phase: RegionPhase = RegionPhase.IDLE
     timer: FailureTimer = field(default_factory=FailureTimer)
     left_s: float = 0.0
     doubt: Doubt | None = None
     was_seen_lost: bool = False
 
 
-_IDLE, _HELD = RegionRecord(), RegionRecord(Phase.HELD)
+_IDLE, _HELD = RegionRecord(), RegionRecord(RegionPhase.HELD)
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +99,7 @@ class ServiceRecord:
     def of(self, region: str) -> RegionRecord:
         return self.regions.get(region, _IDLE)
 
-    def in_phases(self, phases: Collection[Phase]) -> tuple[str, ...]:
+    def in_phases(self, phases: Collection[RegionPhase]) -> tuple[str, ...]:
         return tuple(name for name, one in self.regions.items() if one.phase in phases)
 
 
@@ -164,11 +166,11 @@ def _caught_up(service: Service, record: ServiceRecord, seen: Sighting) -> Servi
         for name, one in record.regions.items()
         if name in usual or one.phase not in WITH_CLIENTS
         if name in seen.orders
-        if one.phase not in {Phase.TAKEN_OUT, Phase.HELD}
+        if one.phase not in {RegionPhase.TAKEN_OUT, RegionPhase.HELD}
         or _is_unchanged(record, seen.orders[name])
     }
     if len(usual) == 1:
-        regions.setdefault(usual[0], RegionRecord(Phase.SERVING))
+        regions.setdefault(usual[0], RegionRecord(RegionPhase.SERVING))
     return replace(record, regions=regions)
 
 
@@ -213,25 +215,25 @@ class _Turn:
                 phase = self._phase_while_stopped(name, before, orders.stop)
                 if phase is not before:
                     self.regions[name] = RegionRecord(phase)
-                if phase is Phase.TAKEN_OUT and orders.stop is Stop.EXPIRING:
+                if phase is RegionPhase.TAKEN_OUT and orders.stop is Stop.EXPIRING:
                     self._hold(name, orders.epoch)
-            elif before is Phase.TAKEN_OUT and _is_unchanged(self._record, orders):
+            elif before is RegionPhase.TAKEN_OUT and _is_unchanged(self._record, orders):
                 self._hold(name, orders.epoch)  # it has expired while this edge was away
-            elif before in {Phase.TAKEN_OUT, Phase.HELD}:
+            elif before in {RegionPhase.TAKEN_OUT, RegionPhase.HELD}:
                 # If it is still lost, the operator wants its clients back once it has recovered.
                 self.regions[name] = _IDLE
 
-    def _phase_while_stopped(self, name: str, before: Phase, stop: Stop) -> Phase:
+    def _phase_while_stopped(self, name: str, before: RegionPhase, stop: Stop) -> RegionPhase:
         arguments = self._service, name, self._held, self._seen.status
         if not is_its_turn(*arguments):
-            return Phase.IDLE
+            return RegionPhase.IDLE
         if stop is Stop.LEASE:
-            return Phase.VACATED
+            return RegionPhase.VACATED
         if name not in self._held and name in self._takers():  # the weight 0, as a last resort
-            return before if before in WITH_CLIENTS else Phase.SERVING
-        if before in {Phase.TAKEN_OUT, Phase.HELD} or is_replaced(*arguments):
-            return Phase.TAKEN_OUT
-        return Phase.DRAINED if name in self._held else before
+            return before if before in WITH_CLIENTS else RegionPhase.SERVING
+        if before in {RegionPhase.TAKEN_OUT, RegionPhase.HELD} or is_replaced(*arguments):
+            return RegionPhase.TAKEN_OUT
+        return RegionPhase.DRAINED if name in self._held else before
 
     def time_failures(self, now: float) -> None:
         """Give each region with clients the phase that its own health calls for."""
@@ -239,14 +241,20 @@ class _Turn:
         for name in (one for one in self.regions if one not in self._held):
             before, loss = self.regions[name], seen.losses.get(name)
             is_manual = self._service.has_manual_failback_in(name)
-            if is_manual and before.phase in {Phase.IDLE, Phase.VACATED} and self._is_in_use(name):
+            if (
+                is_manual
+                and before.phase in {RegionPhase.IDLE, RegionPhase.VACATED}
+                and self._is_in_use(name)
+            ):
                 before = _IDLE
             elif before.phase not in WITH_CLIENTS:
                 continue
             if is_manual:
                 self.regions[name] = self._timed(name, before, loss, now)
             else:
-                self.regions[name] = RegionRecord(Phase.STRANDED if loss else Phase.SERVING)
+                self.regions[name] = RegionRecord(
+                    RegionPhase.STRANDED if loss else RegionPhase.SERVING
+                )
 
     def _is_in_use(self, name: str) -> bool:
         """Whether another edge sends clients to a lost region. This one must then do the same."""
@@ -261,7 +269,7 @@ class _Turn:
         is_unknown = name in self._seen.unknown
         was_seen_lost = before.was_seen_lost if is_unknown else loss is not None
         if loss is not None and not was_seen_lost:
-            return RegionRecord(Phase.NEVER_REACHED, doubt=never_reached(loss))
+            return RegionRecord(RegionPhase.NEVER_REACHED, doubt=never_reached(loss))
         states = {one: self._state(one) for one in self.regions}
         delay_s = self._service.failover_delay_s
         if states[name] is State.DRAINING:
@@ -270,16 +278,18 @@ class _Turn:
         left_s = delay_s - timer.failed_s(now)
         if loss is None:
             is_outranked = states[name] is State.UNKNOWN and State.UP in states.values()
-            phase = Phase.UNCHECKED if is_outranked else Phase.SERVING
+            phase = RegionPhase.UNCHECKED if is_outranked else RegionPhase.SERVING
             return RegionRecord(phase, timer, was_seen_lost=was_seen_lost)
-        if left_s > 0 and before.phase is not Phase.UNPROVEN:
-            return RegionRecord(Phase.FAILING, timer, left_s, was_seen_lost=True)
-        return RegionRecord(Phase.UNPROVEN, timer, doubt=doubt_of(loss, now), was_seen_lost=True)
+        if left_s > 0 and before.phase is not RegionPhase.UNPROVEN:
+            return RegionRecord(RegionPhase.FAILING, timer, left_s, was_seen_lost=True)
+        return RegionRecord(
+            RegionPhase.UNPROVEN, timer, doubt=doubt_of(loss, now), was_seen_lost=True
+        )
 
     def decide_losses(self, now: float) -> None:
         """Hold the lost regions whose delay is over, if that is proven and another can serve."""
-        with_clients = self._in(WITH_CLIENTS - {Phase.DRAINED})
-        unreached = self._in({Phase.NEVER_REACHED, Phase.UNCHECKED})
+        with_clients = self._in(WITH_CLIENTS - {RegionPhase.DRAINED})
+        unreached = self._in({RegionPhase.NEVER_REACHED, RegionPhase.UNCHECKED})
         lost = [
             name for name in with_clients if name in self._seen.losses and name not in unreached
         ]
@@ -292,13 +302,13 @@ class _Turn:
             if name not in self._takers(with_clients):
                 self.regions[name] = _IDLE  # another region would have them even if it were up
             elif must_stay:
-                self.regions[name] = replace(one, phase=Phase.STRANDED, doubt=None)
+                self.regions[name] = replace(one, phase=RegionPhase.STRANDED, doubt=None)
             elif not self._service.has_manual_failback_in(name):
                 self.regions[name] = _IDLE
-            elif one.phase is Phase.UNPROVEN and one.doubt is None:
+            elif one.phase is RegionPhase.UNPROVEN and one.doubt is None:
                 self._hold(name)
 
-        for name in set(self._in({Phase.VACATED})) - self._held:
+        for name in set(self._in({RegionPhase.VACATED})) - self._held:
             loss = self._seen.losses.get(name)
             if loss is None or name not in self._takers([name]):
                 if self._state(name) is not State.UNKNOWN:
@@ -306,11 +316,11 @@ class _Turn:
             elif has_taker and (doubt := doubt_of(loss, now)) is None:
                 self._hold(name)
             elif has_taker:
-                self.regions[name] = RegionRecord(Phase.VACATED, doubt=doubt)
+                self.regions[name] = RegionRecord(RegionPhase.VACATED, doubt=doubt)
 
     def hand_over(self, now: float) -> None:
         """Note which regions have the clients now, and hold the standbys that miss their turn."""
-        if self._seen.is_isolated or self._in({Phase.STRANDED}):
+        if self._seen.is_isolated or self._in({RegionPhase.STRANDED}):
             return
         had_clients = set(self._record.in_phases(WITH_CLIENTS))
         takers = self._takers(self._in(KEPT))
@@ -319,7 +329,7 @@ class _Turn:
             for name in self._passed_over(had_clients, takers):
                 if doubt := doubt_of(self._seen.losses[name], now):
                     self.regions[name] = RegionRecord(
-                        Phase.UNPROVEN, doubt=doubt, was_seen_lost=True
+                        RegionPhase.UNPROVEN, doubt=doubt, was_seen_lost=True
                     )
                 else:
                     self._hold(name)
@@ -329,8 +339,12 @@ class _Turn:
             if name not in takers and phase in WITH_CLIENTS:
                 self.regions[name] = _IDLE
             # A standby whose health is unknown was perhaps never up.
-            elif name in takers and phase is Phase.IDLE and self._state(name) is not State.UNKNOWN:
-                self.regions[name] = RegionRecord(Phase.SERVING)
+            elif (
+                name in takers
+                and phase is RegionPhase.IDLE
+                and self._state(name) is not State.UNKNOWN
+            ):
+                self.regions[name] = RegionRecord(RegionPhase.SERVING)
 
     def _passed_over(self, had_clients: Collection[str], takers: Collection[str]) -> Iterator[str]:
         """Yield the lost standbys that would take all clients from `takers` if they recovered.
@@ -339,7 +353,7 @@ class _Turn:
         """
         waiting = [
             name
-            for name in self._in({Phase.IDLE})
+            for name in self._in({RegionPhase.IDLE})
             if name in self._seen.losses and name not in {*had_clients, *self._held}
             if self._service.has_manual_failback_in(name)
             if set(takers).isdisjoint(self._takers([name]))
@@ -356,7 +370,7 @@ class _Turn:
     def _takers(self, kept: Collection[str] = ()) -> list[str]:
         return _takers(self._service, self._seen.status, self._held, kept)
 
-    def _in(self, phases: Collection[Phase]) -> list[str]:
+    def _in(self, phases: Collection[RegionPhase]) -> list[str]:
         return [name for name, one in self.regions.items() if one.phase in phases]
 
     def _state(self, name: str) -> State | None:

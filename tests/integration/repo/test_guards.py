@@ -156,7 +156,7 @@ GUARDS = [
     Guard(
         6,
         "gslb/control/failback/record.py",
-        "elif one.phase is Phase.UNPROVEN and one.doubt is None:",
+        "elif one.phase is RegionPhase.UNPROVEN and one.doubt is None:",
         "elif False:",
         "tests/unit/control/failback/test_record.py",
     ),

@@ -39,7 +39,7 @@ def started(new_cluster, **others):
 def test_an_override_that_has_moved_clients_leaves_a_hold_and_says_so(
     new_cluster, command, release
 ):
-    other = {"regions": ["dublin", "virginia"], "steering": ["failover"]}
+    other = {"regions": ["dublin", "virginia"], "steering": ["failover"], "failback": "immediate"}
     cluster = started(new_cluster, **{"other.example.com": other})
     output = " ".join(cluster.output(*command.split(), "--for", "8s").split())
     assert f"The clients of {NEAREST} won't return when this expires" in output

@@ -296,7 +296,11 @@ def with_shops(new_cluster, *, has_other_service=False):
     """Start a cluster with sticky sessions. The service OTHER has the default failback."""
     cluster = prepare(new_cluster, of_service=True)
     if has_other_service:
-        service = {"regions": cluster.topology.regions, "steering": ["failover"]}
+        service = {
+            "regions": cluster.topology.regions,
+            "steering": ["failover"],
+            "failback": "immediate",
+        }
         cluster.file("gslb.yaml").update("services", **{OTHER: service})
     for name in cluster.topology.servers:
         cluster.servers[name] = cluster.add(name, Shop)

@@ -48,6 +48,8 @@ from tests.support.control.reports import mutated, paths
 
 CLUSTER = "simulated"
 DOWNTIME_S = 60
+# An edge of 0.4.0 that lacks these keeps its provisional holds, instead of withdrawing them.
+RETIRED_VALUES = {"health_changed_ms", "service_uses"}
 each_version = pytest.mark.parametrize("version", VERSIONS)
 
 
@@ -71,6 +73,8 @@ def test_a_later_format_is_recorded_beside_the_earlier_ones(tmp_path):
 @each_version
 def test_shared_values_are_read_completely(version):
     for name, samples in Recording.read(version).values.items():
+        if name in RETIRED_VALUES:
+            continue
         field = DECLARED_FIELDS[name]
         for sample in samples:
             result = field.validate(sample)
@@ -90,7 +94,9 @@ def test_heartbeats_values_and_sessions_are_decoded(version):
 
     heartbeat = encoding.decode_heartbeat(entry("edge-1\n")[1], "edge-1", signer)
     assert heartbeat.inline and heartbeat.inline.keys() <= INLINE.keys()
-    assert heartbeat.versions.keys() <= set(map(encoding.value_id, DECLARED_FIELDS))
+    assert heartbeat.versions.keys() <= set(
+        map(encoding.value_id, {*DECLARED_FIELDS, *RETIRED_VALUES})
+    )
     key = encoding.ValueKey("edge-1", heartbeat.incarnation, "summary")
     _, summary = encoding.decode_value(entry("#summary")[1], key, signer, must_be_signed=True)
     assert summary["version"] == version.partition("+")[0]
@@ -179,7 +185,11 @@ def test_what_earlier_versions_and_scripts_read_is_still_there(new_cluster):
             for name, content in getattr(old, part).items():
                 now = getattr(current, part).get(name)
                 lost[f"{part} {name}"] = missing_fields(fields_of(content), fields_of(now))
-        lost["keys in Redis"] = sorted(old.redis.keys() - current.redis.keys())
+        lost |= {f"values {name}": [] for name in RETIRED_VALUES}
+        keys = old.redis.keys() - current.redis.keys()
+        lost["keys in Redis"] = sorted(
+            k for k in keys if k.rpartition("#")[2] not in RETIRED_VALUES
+        )
         metrics = [set(line.split()) for line in current.metrics]
         lost["metrics"] = [
             line for line in old.metrics if not any(set(line.split()) <= now for now in metrics)

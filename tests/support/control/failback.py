@@ -4,7 +4,7 @@ import math
 from dataclasses import dataclass, field, replace
 
 from gslb.control.failback.proof import Loss
-from gslb.control.failback.record import KEPT, Phase, ServiceRecord, Sighting, step
+from gslb.control.failback.record import KEPT, RegionPhase, ServiceRecord, Sighting, step
 from gslb.control.failback.stops import read_orders
 from gslb.control.overrides.holds import held_regions
 from gslb.health.overrides import (
@@ -93,7 +93,7 @@ class Edge:
 
     def answer(self):
         """Return the regions to which the edge sends clients, or none if all are down."""
-        if stranded := self.record.in_phases({Phase.STRANDED}):
+        if stranded := self.record.in_phases({RegionPhase.STRANDED}):
             return list(stranded)
         regions = [one for one in self.service.regions if one.name not in self.held]
         status = self._status(self.record.in_phases(KEPT))

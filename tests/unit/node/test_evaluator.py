@@ -144,7 +144,7 @@ async def test_a_region_that_drains_for_a_reason_of_its_own_may_lack_servers(new
 
 async def test_a_preview_changes_nothing(new_edge):
     with new_edge() as edge:
-        edge.reports["eu-west"] = None
+        edge.reports["eu-west"] = "no_servers"
         edge.run(SETTLED_S)
         control = edge.components.overrides
         [hold] = control.active()

@@ -7,7 +7,7 @@ import pytest
 from gslb.control.failback.record import (
     RETURN_TOGETHER_S,
     SELF_DRAIN_S,
-    Phase,
+    RegionPhase,
     RegionRecord,
     ServiceRecord,
 )
@@ -103,9 +103,9 @@ def test_the_view_from_a_partition_does_not_hold_the_standby_that_has_the_client
 def test_an_unproven_loss_moves_nobody_but_its_delay_runs():
     edge = running(DELAYED)
     assert watch(edge, 20, eu="down", evidence={"eu": ALONE}) == []
-    assert (edge.phase("eu"), edge.record.of("eu").doubt) == (Phase.FAILING, None)
+    assert (edge.phase("eu"), edge.record.of("eu").doubt) == (RegionPhase.FAILING, None)
     assert watch(edge, 600, eu="down", evidence={"eu": ALONE}) == []
-    assert (edge.phase("eu"), edge.answer()) == (Phase.UNPROVEN, ["eu"])
+    assert (edge.phase("eu"), edge.answer()) == (RegionPhase.UNPROVEN, ["eu"])
     assert "only 2 of 4" in edge.record.of("eu").doubt.text
     assert edge.look(1, eu="down") == ["eu"]
 
@@ -126,7 +126,7 @@ def test_a_region_that_drains_by_itself_is_held_unless_an_override_explains_it_s
 def test_an_isolated_edge_keeps_the_clients_where_they_were():
     edge = running()
     assert edge.look(eu="down", sighting={"is_isolated": True}) == []
-    assert edge.phase("eu") is Phase.STRANDED
+    assert edge.phase("eu") is RegionPhase.STRANDED
 
 
 def test_after_a_failure_of_all_the_one_that_served_last_has_some_time_to_return():
@@ -289,5 +289,5 @@ def test_a_region_that_is_lost_when_its_drill_ends_is_held_once_that_is_proven()
 
 
 def test_a_region_that_lost_its_clients_before_its_failback_became_manual_gets_no_delay():
-    edge = Edge(DELAYED, record=ServiceRecord({"eu": RegionRecord(Phase.VACATED)}))
+    edge = Edge(DELAYED, record=ServiceRecord({"eu": RegionRecord(RegionPhase.VACATED)}))
     assert edge.look(eu="down") == ["eu"]

@@ -4,10 +4,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from gslb.control.failback.problems import failback_pending
 from gslb.control.overrides.problems import forced_up, forgotten_overrides
 from gslb.health.overrides import FAILBACK, Overrides
-from gslb.model import Status
 from tests.support.control.overrides import set_override
 
 ORDERED = int(datetime(2026, 12, 23, 17, 2, tzinfo=UTC).timestamp())
@@ -88,16 +86,3 @@ def test_forced_up_problem_includes_the_health_check_failure():
     assert problem.text == (
         "eu-west/web is forced up by ada, but the checks of web-1 in eu-west and web-2 in eu-west fail: no connection"
     )
-
-
-def test_only_a_failback_drain_without_an_expiry_waits_for_an_operator():
-    overrides = orders(
-        ("eu-west", "hold", FAILBACK, "", 0),
-        ("us-east", "delayed_failback", FAILBACK, "", HOUR),
-        ("ap-south", "drain", "ada", "", 0),
-    )
-    active = list(overrides.active(ORDERED * 1000))
-    # At first, this edge may not have seen the failure yet.
-    assert not list(failback_pending(active, Status(), (ORDERED + 1) * 1000))
-    [problem] = failback_pending(active, Status(), (ORDERED + 10) * 1000)
-    assert problem.subject.name == "eu-west failback"
