@@ -13,10 +13,10 @@ from gslb.control.failback.record import (
     KEPT,
     WITH_CLIENTS,
     NewHold,
-    RegionPhase,
     RegionRecord,
     ServiceRecord,
     Sighting,
+    Stage,
     step,
 )
 from gslb.control.failback.stops import NO_EPOCH, Orders, read_orders
@@ -29,7 +29,7 @@ from gslb.model import OverrideTarget, Plan, Service, Status, service_key
 from gslb.runtime.context import NodeContext
 from gslb.steering.standbys import is_lost, usual_regions
 
-_WAITING = frozenset({RegionPhase.FAILING, RegionPhase.UNPROVEN})
+_WAITING = frozenset({Stage.FAILING, Stage.UNPROVEN})
 
 
 class EdgeHolds:
@@ -130,7 +130,7 @@ class EdgeHolds:
         has_room = len(self._overrides.active()) + len(holds) <= OVERRIDES_MAX
         is_manual = math.isinf(self._plan.regions[region].failback_s)
         # That must not cut short the delay of another service.
-        is_awaited = any(record.of(region).phase in KEPT for record in self.records.values())
+        is_awaited = any(record.of(region).stage in KEPT for record in self.records.values())
         if is_regional and (not has_room or (is_manual and not is_awaited)):
             epochs = [hold.continues for hold in holds.values()]
             return {region: max(filter(None, epochs)) if all(epochs) else None}
@@ -177,7 +177,7 @@ class EdgeHolds:
         )
         # Of three regions, an idle standby must be held at once if a drain passes it over.
         self._witnesses.is_urgent = any(
-            self.records[service.name].of(region).phase is not RegionPhase.IDLE
+            self.records[service.name].of(region).stage is not Stage.IDLE
             or len(service.regions) > 2
             for service in (self._services if self.lost else ())
             for region in service.region_names.difference(status.held.get(service.name, ()))
@@ -191,13 +191,13 @@ class EdgeHolds:
             for region, one in record.regions.items():
                 yield service_key(service, region), one
 
-    def keys_in(self, *phases: RegionPhase) -> tuple[str, ...]:
-        """Return each `service@region` in one of these phases."""
-        return tuple(key for key, one in self._regions() if one.phase in phases)
+    def keys_in(self, *stages: Stage) -> tuple[str, ...]:
+        """Return each `service@region` in one of these stages."""
+        return tuple(key for key, one in self._regions() if one.stage in stages)
 
     def failovers_in_s(self) -> dict[str, int]:
         """Return `Status.failovers_in_s`."""
-        return {key: math.ceil(one.left_s) for key, one in self._regions() if one.phase in _WAITING}
+        return {key: math.ceil(one.left_s) for key, one in self._regions() if one.stage in _WAITING}
 
     def doubts(self) -> dict[str, Doubt]:
         """Return why each `service@region` isn't held that is lost, and past its delay."""
@@ -205,15 +205,15 @@ class EdgeHolds:
 
     def with_clients(self) -> dict[str, tuple[str, ...]]:
         """Return the regions that have the clients of each service, or had them last."""
-        phases = WITH_CLIENTS - {RegionPhase.DRAINED}
-        return {name: one.in_phases(phases) for name, one in self.records.items()}
+        stages = WITH_CLIENTS - {Stage.DRAINED}
+        return {name: one.in_stages(stages) for name, one in self.records.items()}
 
     def last_resort(self) -> dict[str, tuple[str, ...]]:
         """Return the services whose clients stay with these regions although they are down."""
         return {
             name: regions
             for name, regions in self.with_clients().items()
-            if self.records[name].in_phases({RegionPhase.STRANDED})
+            if self.records[name].in_stages({Stage.STRANDED})
         }
 
     # The state file
@@ -223,8 +223,8 @@ class EdgeHolds:
         state = SavedServing(
             regions={name: regions for name, regions in self.with_clients().items() if regions},
             epochs={name: epoch for name, epoch in epochs.items() if epoch and epoch != NO_EPOCH},
-            taken_out=self.keys_in(RegionPhase.TAKEN_OUT),
-            vacated=self.keys_in(RegionPhase.VACATED),
+            taken_out={key: one.epoch for key, one in self._regions() if one.epoch},
+            vacated=self.keys_in(Stage.VACATED),
             seen_lost=tuple(key for key, one in self._regions() if one.was_seen_lost),
             edges=tuple(sorted(self._losses.heard_edges)) if self.records else (),
         )
@@ -235,18 +235,20 @@ class EdgeHolds:
     def _restore(self, document: JsonObject) -> None:
         saved = self._saved = from_json(SavedServing, document)
         self._losses.heard_edges = frozenset(saved.edges)
-        phases = {
-            service_key(service, region): RegionPhase.SERVING
+        stages = {
+            service_key(service, region): Stage.SERVING
             for service, regions in saved.regions.items()
             for region in regions
         }
-        phases |= dict.fromkeys(saved.taken_out, RegionPhase.TAKEN_OUT)
-        phases |= dict.fromkeys(saved.vacated, RegionPhase.VACATED)
+        stages |= dict.fromkeys(saved.taken_out, Stage.TAKEN_OUT)
+        stages |= dict.fromkeys(saved.vacated, Stage.VACATED)
         seen_lost = set(saved.seen_lost)
         by_service: dict[str, dict[str, RegionRecord]] = {}
-        for key, phase in phases.items():
+        for key, stage in stages.items():
             target = OverrideTarget.parse(key)
-            record = RegionRecord(phase, was_seen_lost=key in seen_lost)
+            record = RegionRecord(
+                stage, epoch=saved.taken_out.get(key), was_seen_lost=key in seen_lost
+            )
             by_service.setdefault(target.service, {})[target.region] = record
         # The regions may be starting together with this edge.
         self.records = {
@@ -262,4 +264,4 @@ def _first_record(service: Service, *, was_automatic: bool) -> ServiceRecord:
     if not was_automatic:
         return ServiceRecord()
     usual = filter(service.has_manual_failback_in, usual_regions(service, held=()))
-    return ServiceRecord(dict.fromkeys(usual, RegionRecord(RegionPhase.VACATED)))
+    return ServiceRecord(dict.fromkeys(usual, RegionRecord(Stage.VACATED)))

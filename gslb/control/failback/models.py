@@ -28,8 +28,8 @@ class SavedServing:
     Attributes:
         regions: The regions that had the clients, by service.
         epochs: `ServiceRecord.epoch`, by service.
-        taken_out: Each `service@region` in the state of that name.
-        vacated: Likewise.
+        taken_out: The epoch of each `service@region` that is TAKEN_OUT.
+        vacated: Each `service@region` that is VACATED.
         seen_lost: Each `service@region` that the edge has seen fail.
         edges: The edges that it has heard, if the configuration doesn't list them.
         unproven: The targets of the provisional holds of 0.4.0 that had moved no client.
@@ -37,7 +37,7 @@ class SavedServing:
 
     regions: Mapping[str, Sequence[str]] = field(default_factory=dict)
     epochs: Mapping[str, Stamp] = field(default_factory=dict)
-    taken_out: tuple[str, ...] = ()
+    taken_out: Mapping[str, Stamp] = field(default_factory=dict)
     vacated: tuple[str, ...] = ()
     seen_lost: tuple[str, ...] = ()
     edges: tuple[str, ...] = ()

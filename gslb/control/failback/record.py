@@ -11,8 +11,8 @@ So neither an idle standby is held, nor a region whose clients have nowhere to g
 held if it is lost when its turn comes: otherwise it would take the clients from the next one later.
 
 The holds themselves are overrides, which all nodes share (control/overrides/holds.py). The record's
-*epoch* is the stamp of the newest override that it has seen for the service. It tells an override
-that has expired from one that an operator has ended, and whether a saved record is still true.
+*epoch* is the stamp of the newest override that it has seen for the service. It tells an edge that
+starts whether its saved record is still true.
 """
 
 import math
@@ -37,7 +37,7 @@ RETURN_TOGETHER_S = 10.0
 SELF_DRAIN_S = 5.0
 
 
-class RegionPhase(Enum):
+class Stage(Enum):
     """The state of one region for one service."""
 
     IDLE = auto()  # it has no clients
@@ -54,10 +54,8 @@ class RegionPhase(Enum):
 
 
 # In these, the region gets its clients although it isn't up: see "patience" in health/precedence.py.
-KEPT = frozenset(
-    {RegionPhase.UNCHECKED, RegionPhase.FAILING, RegionPhase.UNPROVEN, RegionPhase.NEVER_REACHED}
-)
-WITH_CLIENTS = KEPT | {RegionPhase.SERVING, RegionPhase.STRANDED, RegionPhase.DRAINED}
+KEPT = frozenset({Stage.UNCHECKED, Stage.FAILING, Stage.UNPROVEN, Stage.NEVER_REACHED})
+WITH_CLIENTS = KEPT | {Stage.SERVING, Stage.STRANDED, Stage.DRAINED}
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,17 +66,19 @@ class RegionRecord:
         timer: Its recent failures, while it has clients.
         left_s: What is left of the delay, while it is FAILING.
         doubt: Why it isn't held, while it is UNPROVEN, NEVER_REACHED or VACATED.
+        epoch: That of its Orders, while it is TAKEN_OUT. An undrain changes it, but no expiry.
         was_seen_lost: This edge has seen it fail, and has learned nothing since, as after a restart.
     """
 
-    phase: RegionPhase = RegionPhase.IDLE
+    stage: Stage = Stage.IDLE
     timer: FailureTimer = field(default_factory=FailureTimer)
     left_s: float = 0.0
     doubt: Doubt | None = None
+    epoch: Stamp | None = None
     was_seen_lost: bool = False
 
 
-_IDLE, _HELD = RegionRecord(), RegionRecord(RegionPhase.HELD)
+_IDLE, _HELD = RegionRecord(), RegionRecord(Stage.HELD)
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,8 +99,8 @@ class ServiceRecord:
     def of(self, region: str) -> RegionRecord:
         return self.regions.get(region, _IDLE)
 
-    def in_phases(self, phases: Collection[RegionPhase]) -> tuple[str, ...]:
-        return tuple(name for name, one in self.regions.items() if one.phase in phases)
+    def in_stages(self, stages: Collection[Stage]) -> tuple[str, ...]:
+        return tuple(name for name, one in self.regions.items() if one.stage in stages)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,11 +147,6 @@ def _epoch(seen: Sighting) -> Stamp:
     return max((orders.epoch for orders in seen.orders.values()), default=NO_EPOCH)
 
 
-def _is_unchanged(record: ServiceRecord, orders: Orders) -> bool:
-    """Whether nobody has set or removed an override of this region since the record was made."""
-    return record.epoch is not None and orders.epoch <= record.epoch
-
-
 def _caught_up(service: Service, record: ServiceRecord, seen: Sighting) -> ServiceRecord:
     """Correct a record that is new, or was saved before the last change of the overrides.
 
@@ -161,16 +156,15 @@ def _caught_up(service: Service, record: ServiceRecord, seen: Sighting) -> Servi
     if record.epoch == _epoch(seen):
         return record
     usual = _usual(service, seen.status, seen.status.held.get(service.name, ()))
-    regions = {
-        name: one
-        for name, one in record.regions.items()
-        if name in usual or one.phase not in WITH_CLIENTS
-        if name in seen.orders
-        if one.phase not in {RegionPhase.TAKEN_OUT, RegionPhase.HELD}
-        or _is_unchanged(record, seen.orders[name])
-    }
+
+    def is_still_true(name: str, one: RegionRecord) -> bool:
+        if one.stage is Stage.TAKEN_OUT:
+            return name in seen.orders and seen.orders[name].epoch == one.epoch
+        return name in usual and one.stage is not Stage.HELD
+
+    regions = {name: one for name, one in record.regions.items() if is_still_true(name, one)}
     if len(usual) == 1:
-        regions.setdefault(usual[0], RegionRecord(RegionPhase.SERVING))
+        regions.setdefault(usual[0], RegionRecord(Stage.SERVING))
     return replace(record, regions=regions)
 
 
@@ -208,53 +202,48 @@ class _Turn:
     def follow_overrides(self) -> None:
         """Apply the commands of operators, the holds of other edges, and expiries."""
         for name in filter(self._service.has_manual_failback_in, self.regions):
-            orders, before = self._seen.orders[name], self.regions[name].phase
+            orders, before = self._seen.orders[name], self.regions[name]
             if orders.stop is Stop.HOLD:
                 self.regions[name] = _HELD
             elif orders.stop is not Stop.NONE:
-                phase = self._phase_while_stopped(name, before, orders.stop)
-                if phase is not before:
-                    self.regions[name] = RegionRecord(phase)
-                if phase is RegionPhase.TAKEN_OUT and orders.stop is Stop.EXPIRING:
+                stage = self._stage_while_stopped(name, before.stage, orders.stop)
+                if stage is Stage.TAKEN_OUT and orders.stop is Stop.EXPIRING:
                     self._hold(name, orders.epoch)
-            elif before is RegionPhase.TAKEN_OUT and _is_unchanged(self._record, orders):
+                elif stage is Stage.TAKEN_OUT:
+                    self.regions[name] = RegionRecord(stage, epoch=orders.epoch)
+                elif stage is not before.stage:
+                    self.regions[name] = RegionRecord(stage)
+            elif before.stage is Stage.TAKEN_OUT and before.epoch == orders.epoch:
                 self._hold(name, orders.epoch)  # it has expired while this edge was away
-            elif before in {RegionPhase.TAKEN_OUT, RegionPhase.HELD}:
+            elif before.stage in {Stage.TAKEN_OUT, Stage.HELD}:
                 # If it is still lost, the operator wants its clients back once it has recovered.
                 self.regions[name] = _IDLE
 
-    def _phase_while_stopped(self, name: str, before: RegionPhase, stop: Stop) -> RegionPhase:
+    def _stage_while_stopped(self, name: str, before: Stage, stop: Stop) -> Stage:
         arguments = self._service, name, self._held, self._seen.status
         if not is_its_turn(*arguments):
-            return RegionPhase.IDLE
+            return Stage.IDLE
         if stop is Stop.LEASE:
-            return RegionPhase.VACATED
+            return Stage.VACATED
         if name not in self._held and name in self._takers():  # the weight 0, as a last resort
-            return before if before in WITH_CLIENTS else RegionPhase.SERVING
-        if before in {RegionPhase.TAKEN_OUT, RegionPhase.HELD} or is_replaced(*arguments):
-            return RegionPhase.TAKEN_OUT
-        return RegionPhase.DRAINED if name in self._held else before
+            return before if before in WITH_CLIENTS else Stage.SERVING
+        if before in {Stage.TAKEN_OUT, Stage.HELD} or is_replaced(*arguments):
+            return Stage.TAKEN_OUT
+        return Stage.DRAINED if name in self._held else before
 
     def time_failures(self, now: float) -> None:
-        """Give each region with clients the phase that its own health calls for."""
-        seen = self._seen
+        """Give each region with clients the stage that its own health calls for."""
         for name in (one for one in self.regions if one not in self._held):
-            before, loss = self.regions[name], seen.losses.get(name)
+            before, loss = self.regions[name], self._seen.losses.get(name)
             is_manual = self._service.has_manual_failback_in(name)
-            if (
-                is_manual
-                and before.phase in {RegionPhase.IDLE, RegionPhase.VACATED}
-                and self._is_in_use(name)
-            ):
+            if is_manual and before.stage in {Stage.IDLE, Stage.VACATED} and self._is_in_use(name):
                 before = _IDLE
-            elif before.phase not in WITH_CLIENTS:
+            elif before.stage not in WITH_CLIENTS:
                 continue
             if is_manual:
                 self.regions[name] = self._timed(name, before, loss, now)
             else:
-                self.regions[name] = RegionRecord(
-                    RegionPhase.STRANDED if loss else RegionPhase.SERVING
-                )
+                self.regions[name] = RegionRecord(Stage.STRANDED if loss else Stage.SERVING)
 
     def _is_in_use(self, name: str) -> bool:
         """Whether another edge sends clients to a lost region. This one must then do the same."""
@@ -269,7 +258,7 @@ class _Turn:
         is_unknown = name in self._seen.unknown
         was_seen_lost = before.was_seen_lost if is_unknown else loss is not None
         if loss is not None and not was_seen_lost:
-            return RegionRecord(RegionPhase.NEVER_REACHED, doubt=never_reached(loss))
+            return RegionRecord(Stage.NEVER_REACHED, doubt=never_reached(loss))
         states = {one: self._state(one) for one in self.regions}
         delay_s = self._service.failover_delay_s
         if states[name] is State.DRAINING:
@@ -278,18 +267,16 @@ class _Turn:
         left_s = delay_s - timer.failed_s(now)
         if loss is None:
             is_outranked = states[name] is State.UNKNOWN and State.UP in states.values()
-            phase = RegionPhase.UNCHECKED if is_outranked else RegionPhase.SERVING
-            return RegionRecord(phase, timer, was_seen_lost=was_seen_lost)
-        if left_s > 0 and before.phase is not RegionPhase.UNPROVEN:
-            return RegionRecord(RegionPhase.FAILING, timer, left_s, was_seen_lost=True)
-        return RegionRecord(
-            RegionPhase.UNPROVEN, timer, doubt=doubt_of(loss, now), was_seen_lost=True
-        )
+            stage = Stage.UNCHECKED if is_outranked else Stage.SERVING
+            return RegionRecord(stage, timer, was_seen_lost=was_seen_lost)
+        if left_s > 0 and before.stage is not Stage.UNPROVEN:
+            return RegionRecord(Stage.FAILING, timer, left_s, was_seen_lost=True)
+        return RegionRecord(Stage.UNPROVEN, timer, doubt=doubt_of(loss, now), was_seen_lost=True)
 
     def decide_losses(self, now: float) -> None:
         """Hold the lost regions whose delay is over, if that is proven and another can serve."""
-        with_clients = self._in(WITH_CLIENTS - {RegionPhase.DRAINED})
-        unreached = self._in({RegionPhase.NEVER_REACHED, RegionPhase.UNCHECKED})
+        with_clients = self._in(WITH_CLIENTS - {Stage.DRAINED})
+        unreached = self._in({Stage.NEVER_REACHED, Stage.UNCHECKED})
         lost = [
             name for name in with_clients if name in self._seen.losses and name not in unreached
         ]
@@ -302,13 +289,13 @@ class _Turn:
             if name not in self._takers(with_clients):
                 self.regions[name] = _IDLE  # another region would have them even if it were up
             elif must_stay:
-                self.regions[name] = replace(one, phase=RegionPhase.STRANDED, doubt=None)
+                self.regions[name] = replace(one, stage=Stage.STRANDED, doubt=None)
             elif not self._service.has_manual_failback_in(name):
                 self.regions[name] = _IDLE
-            elif one.phase is RegionPhase.UNPROVEN and one.doubt is None:
+            elif one.stage is Stage.UNPROVEN and one.doubt is None:
                 self._hold(name)
 
-        for name in set(self._in({RegionPhase.VACATED})) - self._held:
+        for name in set(self._in({Stage.VACATED})) - self._held:
             loss = self._seen.losses.get(name)
             if loss is None or name not in self._takers([name]):
                 if self._state(name) is not State.UNKNOWN:
@@ -316,35 +303,31 @@ class _Turn:
             elif has_taker and (doubt := doubt_of(loss, now)) is None:
                 self._hold(name)
             elif has_taker:
-                self.regions[name] = RegionRecord(RegionPhase.VACATED, doubt=doubt)
+                self.regions[name] = RegionRecord(Stage.VACATED, doubt=doubt)
 
     def hand_over(self, now: float) -> None:
         """Note which regions have the clients now, and hold the standbys that miss their turn."""
-        if self._seen.is_isolated or self._in({RegionPhase.STRANDED}):
+        if self._seen.is_isolated or self._in({Stage.STRANDED}):
             return
-        had_clients = set(self._record.in_phases(WITH_CLIENTS))
+        had_clients = set(self._record.in_stages(WITH_CLIENTS))
         takers = self._takers(self._in(KEPT))
         is_known = any(self._state(name) is not State.UNKNOWN for name in takers)
         if (had_clients or self._held) and is_known and had_clients.isdisjoint(takers):
             for name in self._passed_over(had_clients, takers):
                 if doubt := doubt_of(self._seen.losses[name], now):
                     self.regions[name] = RegionRecord(
-                        RegionPhase.UNPROVEN, doubt=doubt, was_seen_lost=True
+                        Stage.UNPROVEN, doubt=doubt, was_seen_lost=True
                     )
                 else:
                     self._hold(name)
             takers = self._takers(self._in(KEPT))
         for name in self.regions.keys() - self._held if takers else ():
-            phase = self.regions[name].phase
-            if name not in takers and phase in WITH_CLIENTS:
+            stage = self.regions[name].stage
+            if name not in takers and stage in WITH_CLIENTS:
                 self.regions[name] = _IDLE
             # A standby whose health is unknown was perhaps never up.
-            elif (
-                name in takers
-                and phase is RegionPhase.IDLE
-                and self._state(name) is not State.UNKNOWN
-            ):
-                self.regions[name] = RegionRecord(RegionPhase.SERVING)
+            elif name in takers and stage is Stage.IDLE and self._state(name) is not State.UNKNOWN:
+                self.regions[name] = RegionRecord(Stage.SERVING)
 
     def _passed_over(self, had_clients: Collection[str], takers: Collection[str]) -> Iterator[str]:
         """Yield the lost standbys that would take all clients from `takers` if they recovered.
@@ -353,7 +336,7 @@ class _Turn:
         """
         waiting = [
             name
-            for name in self._in({RegionPhase.IDLE})
+            for name in self._in({Stage.IDLE})
             if name in self._seen.losses and name not in {*had_clients, *self._held}
             if self._service.has_manual_failback_in(name)
             if set(takers).isdisjoint(self._takers([name]))
@@ -370,8 +353,8 @@ class _Turn:
     def _takers(self, kept: Collection[str] = ()) -> list[str]:
         return _takers(self._service, self._seen.status, self._held, kept)
 
-    def _in(self, phases: Collection[RegionPhase]) -> list[str]:
-        return [name for name, one in self.regions.items() if one.phase in phases]
+    def _in(self, stages: Collection[Stage]) -> list[str]:
+        return [name for name, one in self.regions.items() if one.stage in stages]
 
     def _state(self, name: str) -> State | None:
         health = self._seen.status.of(self._service.name, name)

@@ -30,7 +30,7 @@ class Orders(NamedTuple):
 
     Attributes:
         epoch: The stamp of the newest entry for it, including tombstones. An expiry doesn't change it.
-        is_regional: Whether that entry is for the whole region.
+        is_regional: Whether the override that stops it, or else that entry, is for the whole region.
     """
 
     stop: Stop = Stop.NONE
@@ -65,7 +65,11 @@ def read_orders(
         last = max(found, key=lambda one: one.stamp, default=None)
         if last is None:
             return Orders()
-        return Orders(stop(service, region), last.stamp, not last.parsed_target.service)
+        return Orders(
+            stop(service, region),
+            last.stamp,
+            not (present.of(service, region) or last).parsed_target.service,
+        )
 
     return {
         service.name: {region.name: orders(service.name, region.name) for region in service.regions}

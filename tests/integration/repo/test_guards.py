@@ -156,7 +156,7 @@ GUARDS = [
     Guard(
         6,
         "gslb/control/failback/record.py",
-        "elif one.phase is RegionPhase.UNPROVEN and one.doubt is None:",
+        "elif one.stage is Stage.UNPROVEN and one.doubt is None:",
         "elif False:",
         "tests/unit/control/failback/test_record.py",
     ),
@@ -618,8 +618,8 @@ GUARDS = [
     Guard(
         34,
         "gslb/control/failback/record.py",
-        "orders.stop is Stop.EXPIRING:",
-        "False:",
+        "and orders.stop is Stop.EXPIRING:",
+        "and False:",
         "tests/simulated/primaries/test_expiry.py -k says_so",
     ),
     Guard(

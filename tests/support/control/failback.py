@@ -4,7 +4,7 @@ import math
 from dataclasses import dataclass, field, replace
 
 from gslb.control.failback.proof import Loss
-from gslb.control.failback.record import KEPT, RegionPhase, ServiceRecord, Sighting, step
+from gslb.control.failback.record import KEPT, ServiceRecord, Sighting, Stage, step
 from gslb.control.failback.stops import read_orders
 from gslb.control.overrides.holds import held_regions
 from gslb.health.overrides import (
@@ -88,15 +88,15 @@ class Edge:
     def held(self):
         return self._status().held.get("www", ())
 
-    def phase(self, region):
-        return self.record.of(region).phase
+    def stage(self, region):
+        return self.record.of(region).stage
 
     def answer(self):
         """Return the regions to which the edge sends clients, or none if all are down."""
-        if stranded := self.record.in_phases({RegionPhase.STRANDED}):
+        if stranded := self.record.in_stages({Stage.STRANDED}):
             return list(stranded)
         regions = [one for one in self.service.regions if one.name not in self.held]
-        status = self._status(self.record.in_phases(KEPT))
+        status = self._status(self.record.in_stages(KEPT))
         return [one.name for one in regions_with_clients(self.service, regions, status)]
 
     def restart(self):

@@ -7,9 +7,9 @@ import pytest
 from gslb.control.failback.record import (
     RETURN_TOGETHER_S,
     SELF_DRAIN_S,
-    RegionPhase,
     RegionRecord,
     ServiceRecord,
+    Stage,
 )
 from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.fence import Fence
@@ -103,9 +103,9 @@ def test_the_view_from_a_partition_does_not_hold_the_standby_that_has_the_client
 def test_an_unproven_loss_moves_nobody_but_its_delay_runs():
     edge = running(DELAYED)
     assert watch(edge, 20, eu="down", evidence={"eu": ALONE}) == []
-    assert (edge.phase("eu"), edge.record.of("eu").doubt) == (RegionPhase.FAILING, None)
+    assert (edge.stage("eu"), edge.record.of("eu").doubt) == (Stage.FAILING, None)
     assert watch(edge, 600, eu="down", evidence={"eu": ALONE}) == []
-    assert (edge.phase("eu"), edge.answer()) == (RegionPhase.UNPROVEN, ["eu"])
+    assert (edge.stage("eu"), edge.answer()) == (Stage.UNPROVEN, ["eu"])
     assert "only 2 of 4" in edge.record.of("eu").doubt.text
     assert edge.look(1, eu="down") == ["eu"]
 
@@ -126,7 +126,7 @@ def test_a_region_that_drains_by_itself_is_held_unless_an_override_explains_it_s
 def test_an_isolated_edge_keeps_the_clients_where_they_were():
     edge = running()
     assert edge.look(eu="down", sighting={"is_isolated": True}) == []
-    assert edge.phase("eu") is RegionPhase.STRANDED
+    assert edge.stage("eu") is Stage.STRANDED
 
 
 def test_after_a_failure_of_all_the_one_that_served_last_has_some_time_to_return():
@@ -281,6 +281,18 @@ def test_the_hold_after_an_expiry_loses_against_an_undrain_that_the_edge_has_mis
     assert cut_off.held == other.held == ()
 
 
+def test_an_undrain_that_arrives_after_a_newer_override_is_no_expiry():
+    cut_off, other = running(), running()
+    other.hear([cut_off.command("eu", "drain", for_s=600)])
+    other.look(10)
+    undrain = other.command("eu", "auto")
+    watch(cut_off, 20)
+    cut_off.command("ap", "drain")
+    cut_off.look(1)
+    cut_off.hear([undrain])
+    assert (cut_off.look(1), cut_off.answer()) == ([], ["eu"])
+
+
 def test_a_region_that_is_lost_when_its_drill_ends_is_held_once_that_is_proven():
     edge = running(DELAYED)
     edge.command("eu", "drain", for_s=5, **LEASE)
@@ -289,5 +301,5 @@ def test_a_region_that_is_lost_when_its_drill_ends_is_held_once_that_is_proven()
 
 
 def test_a_region_that_lost_its_clients_before_its_failback_became_manual_gets_no_delay():
-    edge = Edge(DELAYED, record=ServiceRecord({"eu": RegionRecord(RegionPhase.VACATED)}))
+    edge = Edge(DELAYED, record=ServiceRecord({"eu": RegionRecord(Stage.VACATED)}))
     assert edge.look(eu="down") == ["eu"]
