@@ -268,9 +268,11 @@ def _inject(
         case Fault.SILENT:
             for name in servers:
                 undo.enter_context(cluster.partition(name, *nodes))
-        case Fault.UPLINK:
+        case Fault.UPLINK | Fault.LINK:
+            is_link = fault is Fault.LINK
+            others = _hosts_at(STANDBY, topology) if is_link else network.hosts.keys() - site
             for name in site:
-                undo.enter_context(cluster.partition(name, *sorted(network.hosts.keys() - site)))
+                undo.enter_context(cluster.partition(name, *sorted(others)))
         case _ if fault in LATE_STARTS:
             out_of_reach = nodes if fault is Fault.FIREWALL else site
             for name in _hosts_at(_late_site(fault), topology):

@@ -63,6 +63,7 @@ class Fault(StrEnum):
     FREEZE = "freeze"  # its nodes accept connections, but are paused
     CRASH = "crash"  # its nodes refuse connections
     UPLINK = "uplink"  # no packet reaches or leaves its site
+    LINK = "link"  # only the link between its site and the standby's fails
     NONE = "none"  # there is only an `event`
     # A site starts, and can't reach that of the primary until the fault ends.
     INSTALL = "install"  # the standby's, for the first time
@@ -300,7 +301,7 @@ class Disturbance:
         if min(self.queue_max, self.queue_s) < math.inf:
             return False
         if self.fault is not Fault.SLOW:
-            return self.fault in LATE_STARTS
+            return self.fault in {*LATE_STARTS, Fault.LINK}
         work_s = self.pages * self.page_s + self.static * self.file_s  # in each second
         load = work_s / (self.workers * (self.servers - self.backups)) if self.workers else 0.0
         return (1 + JITTER) * self.page_s + max(0.0, load - 1) * self.for_s < self.patience_s
