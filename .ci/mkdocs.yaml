@@ -102,6 +102,7 @@ nav:
           - Server states and circuit breakers: reference/server-states.md
           - Region states: reference/region-states.md
           - Failback: reference/failback.md
+          - Witnesses: reference/witnesses.md
       - Edges:
           - Steering policies: reference/steering.md
           - DNS: reference/dns.md

@@ -63,7 +63,7 @@ class Plan:
         access_log: For the proxy or the front door.
         query_log: For an edge's DNS server.
         dns_rate_limit_bytes: An edge's `dns.rate_limit`.
-        witness_zone: The zone that only this edge serves, if there are witnesses.
+        witness_zones: The zones that only this edge serves, if there are witnesses.
         witness_keys: See edge/dns/witness_queries.py. The first one is for this edge's own queries.
         counters: The slot of each metric series; see common/telemetry.py.
     """
@@ -92,7 +92,7 @@ class Plan:
     access_log: RequestLogRule | None = None
     query_log: RequestLogRule | None = None
     dns_rate_limit_bytes: int = 0
-    witness_zone: Zone | None = None
+    witness_zones: tuple[Zone, ...] = ()
     witness_keys: tuple[bytes, ...] = field(default=(), repr=False)
     counters: Mapping[str, int] = field(default_factory=dict)
 

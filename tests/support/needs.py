@@ -57,6 +57,7 @@ PACKAGES = {  # Debian's package for each program
     "knot-geoip": "knot-module-geoip",
     "knotd": "knot",
     "knsupdate": "knot-dnsutils",
+    "kresd": "knot-resolver",
     "ldns-keygen": "ldnsutils",
     "ldns-signzone": "ldnsutils",
     "ldns-verify-zone": "ldnsutils",

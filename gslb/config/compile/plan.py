@@ -20,7 +20,7 @@ from gslb.config.compile.forwarding import (
 )
 from gslb.config.compile.region_names import region_names
 from gslb.config.compile.shared_hosts import own_host
-from gslb.config.compile.witness_zones import compile_witness_zone
+from gslb.config.compile.witness_zones import compile_witness_zones
 from gslb.config.files.zone_names import absolute, by_zone, mailbox, nameservers
 from gslb.config.schema.cluster import ClusterFile, EdgeSection, ZoneSection
 from gslb.config.schema.config import Config
@@ -202,7 +202,7 @@ def compile_plan(
         access_log=served.access_log,
         query_log=node.dns.query_log if region is None else None,
         dns_rate_limit_bytes=node.dns.rate_limit if region is None else 0,
-        witness_zone=compile_witness_zone(config, edge),
+        witness_zones=compile_witness_zones(config, edge),
         witness_keys=witness_keys(config.cluster, config.secrets.cluster) if edge else (),
         balancer=balancer,
         forwarding=forwarding,

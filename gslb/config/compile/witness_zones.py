@@ -1,6 +1,6 @@
 """The zones through which witnesses reach one particular edge. See docs/reference/witnesses.md.
 
-Each edge has a zone of its own below the first configured one, and is its only name server. The
+Each edge has two zones of its own below the first configured one, and is their only name server. The
 parent's image has the delegations, so they are signed and transferred like any other.
 """
 
@@ -8,6 +8,7 @@ import re
 from collections import Counter
 from hashlib import blake2b
 from ipaddress import ip_address
+from typing import NamedTuple
 
 from gslb.config.compile.shared_hosts import name_server_addresses
 from gslb.config.schema.cluster import ClusterFile
@@ -17,18 +18,35 @@ from gslb.model import Record, SharedBytes, Zone
 from gslb.model.regions import is_private
 from gslb.model.units import split_host_port
 
-# Without an underscore, because some secondaries refuse that in the name of a name server.
-PREFIX = "gslb-witness-"
 WITNESS_TTL_S = 300
 _fits_into_label = re.compile(r"[a-z0-9-]{1,50}").fullmatch
 
 
-def witness_origins(cluster: ClusterFile) -> dict[str, str]:
-    """Return the name of each edge's zone, by edge. There are none without witnesses."""
+class Origins(NamedTuple):
+    """The names of an edge's zones.
+
+    Unbound stops asking a name server that has been silent, for up to 15 minutes, and remembers
+    that for each zone. So the queries for a dead edge must not spoil the zone for a live one.
+
+    Attributes:
+        usual: Is asked while the edge shows signs of life.
+        retry: Is asked otherwise.
+    """
+
+    usual: str
+    retry: str
+
+
+def witness_origins(cluster: ClusterFile) -> dict[str, Origins]:
+    """Return the names of each edge's zones, by edge. There are none without witnesses."""
     parent = next(iter(cluster.zones), None)
     if parent is None or not cluster.probe.witnesses:
         return {}
-    return {edge: f"{PREFIX}{_label_of(edge)}.{parent}" for edge in cluster.edges}
+    # They have no underscore, because that isn't valid in the name of a name server.
+    names = {edge: f"{_label_of(edge)}.{parent}" for edge in cluster.edges}
+    return {
+        edge: Origins(f"gslb-witness-{one}", f"gslb-retry-{one}") for edge, one in names.items()
+    }
 
 
 def _label_of(edge: str) -> str:
@@ -69,12 +87,16 @@ def _is_public(host: str) -> bool:
     return not (address.is_unspecified or address.is_loopback or is_private(host))
 
 
-def compile_witness_zone(cluster: ClusterFile, edge: str | None) -> Zone | None:
-    """Return the zone that only this edge serves, without the answers that come from control."""
-    origin = witness_origins(cluster).get(edge or "")
-    if edge is None or origin is None:
-        return None
-    builder = ZoneBuilder(origin, {origin: edge_addresses(cluster)[edge]}, WITNESS_TTL_S)
+def compile_witness_zones(cluster: ClusterFile, edge: str | None) -> tuple[Zone, ...]:
+    """Return the zones that only this edge serves, without the answers that come from control."""
+    origins = witness_origins(cluster)
+    if edge not in origins:
+        return ()
+    return tuple(_compile_zone(origin, edge_addresses(cluster)[edge]) for origin in origins[edge])
+
+
+def _compile_zone(origin: str, addresses: tuple[str, ...]) -> Zone:
+    builder = ZoneBuilder(origin, {origin: addresses}, WITNESS_TTL_S)
     # Every name must exist: with QNAME minimisation (RFC 9156), a resolver first asks for its
     # address, and gives up after NXDOMAIN.
     builder.add(parse_record(Record(f"*.{origin}", "HINFO", WITNESS_TTL_S, "RFC8482 none"), origin))

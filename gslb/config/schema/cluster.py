@@ -131,8 +131,8 @@ class DnsSection(Section):
     )
     public_addresses: Annotated[tuple[Address, ...], MaxLen(NAMESERVER_ADDRESSES_MAX)] = Field(
         (),
-        description="where witnesses reach this edge alone, on port 53; default: the addresses of "
-        "its name server, or those in `listen`: see docs/reference/witnesses.md",
+        description="where witnesses reach this edge alone, on port 53: see "
+        "docs/reference/witnesses.md; default: the addresses of its name server, or those in `listen`",
     )
     rate_limit: Annotated[
         Size,

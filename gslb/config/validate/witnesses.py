@@ -65,7 +65,7 @@ def _errors(config: Config) -> Iterator[tuple[str, str]]:
                 f"witnesses need an address that only {edge} has, and none is known",
                 f"write it in edges.{edge}.dns.public_addresses",
             )
-    origins = set(witness_origins(config).values())
+    origins = {origin for pair in witness_origins(config).values() for origin in pair}
     parent, zone = next(iter(config.zones.items()))
     if any(LABEL_BYTES + 1 + len(origin) > HOST_NAME_MAX for origin in origins):
         yield f"{parent} is too long for the names that witnesses ask", "list a shorter zone first"

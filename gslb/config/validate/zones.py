@@ -112,7 +112,8 @@ def _children_to_delegate(cluster: ClusterFile) -> dict[str, list[Delegation]]:
         addresses = edge_addresses(cluster)
         delegations += [
             (origin, {origin: addresses[edge]}, WITNESS_TTL_S)
-            for edge, origin in sorted(origins.items())
+            for edge in sorted(origins)
+            for origin in origins[edge]
             if len(origin) <= HOST_NAME_MAX
         ]
     children: dict[str, list[Delegation]] = {}

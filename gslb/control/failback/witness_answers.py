@@ -37,7 +37,7 @@ _NONCE_BYTES = 12
 _Id = Annotated[str, StringConstraints(pattern=f"^[0-9a-f]{{{2 * DOCUMENT_ID_BYTES}}}$")]
 
 
-class Document(NamedTuple):
+class PagedDocument(NamedTuple):
     """Names a list that is too long for a summary."""
 
     id: _Id
@@ -57,16 +57,16 @@ class Summary:
 
     now_ms: UnixMilliseconds
     lost: frozenset[str] | None
-    lost_document: Row[Document] | None
+    lost_document: Row[PagedDocument] | None
     holds_digest: str
-    holds: Row[Document]
+    holds: Row[PagedDocument]
 
 
 _SUMMARY = ReportType[Summary | None](Row[Summary], default=None)
 LOST = ReportType[frozenset[str] | None](frozenset[str], default=None)
 
 
-class OwnAnswers:
+class AnswerBuilder:
     """Builds the answers of this edge. Call `update` before each."""
 
     def __init__(self, edge: str, signer: Signer) -> None:
@@ -75,10 +75,10 @@ class OwnAnswers:
         self._signing_keys = signer.signing_keys
         self._documents: dict[bytes, bytes] = {}  # by id, the least recently named first
         self._lost: frozenset[str] = frozenset()
-        self._lost_document: Document | None = None
+        self._lost_document: PagedDocument | None = None
         self._overrides: Sequence[JsonObject] | None = None
         self._holds: list[JsonObject] = []
-        self._holds_document: Document | None = None
+        self._holds_document: PagedDocument | None = None
         self.holds_digest = ""
 
     def update(self, lost: frozenset[str], overrides: Sequence[JsonObject]) -> None:
@@ -119,7 +119,9 @@ class OwnAnswers:
         self._holds_document = self._offer(self._holds_document, self._holds)
         return [now_ms, lost, self._lost_document, self.holds_digest, self._holds_document]
 
-    def _offer(self, known: Document | None, items: frozenset[str] | list[JsonObject]) -> Document:
+    def _offer(
+        self, known: PagedDocument | None, items: frozenset[str] | list[JsonObject]
+    ) -> PagedDocument:
         """Keep a document for download. It is encoded only if it isn't `known` yet."""
         number = bytes.fromhex(known.id) if known else b""
         data = self._documents.pop(number, None)
@@ -129,7 +131,7 @@ class OwnAnswers:
         self._documents[number] = data
         if len(self._documents) > DOCUMENTS_MAX:
             del self._documents[next(iter(self._documents))]
-        return Document(number.hex(), -(-len(data) // PAGE_BYTES))
+        return PagedDocument(number.hex(), -(-len(data) // PAGE_BYTES))
 
     def _sign(self, subject: bytes, content: object) -> bytes:
         return encode_value(_value_key(self._edge, subject), 0, content, self._signer)
@@ -159,7 +161,9 @@ def read_summary(content: bytes, edge: str, query: WitnessQuery, signer: Signer)
     return summary
 
 
-def read_document(pages: Sequence[bytes], edge: str, document: Document, signer: Signer) -> object:
+def read_document(
+    pages: Sequence[bytes], edge: str, document: PagedDocument, signer: Signer
+) -> object:
     """Verify that these are all pages of this edge's document, and return its JSON. Raises Rejected."""
     return _verify(b"".join(pages), edge, bytes.fromhex(document.id), signer)
 

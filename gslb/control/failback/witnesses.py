@@ -8,7 +8,7 @@ or only the path between them. A resolver elsewhere can:
     only this edge         the other sites are dead to clients, too
     another edge           its answer counts: if it still has the region, only a path has failed
 
-A query is for a new name in the zone that only the asked edge serves (config/compile/
+A query is for a new name in a zone that only the asked edge serves (config/compile/
 witness_zones.py), so no cache can answer it. That edge's DNS worker passes it to this component
 (node/worker/witness_relay.py). witness_answers.py has the content of the answer.
 """
@@ -26,12 +26,12 @@ from typing import cast
 from gslb.common.json_documents import JsonObject
 from gslb.common.resolver.client import ask_once
 from gslb.common.resolver.dns_query import UnusableReply
-from gslb.config.compile.witness_zones import witness_origins
+from gslb.config.compile.witness_zones import Origins, witness_origins
 from gslb.control.failback.testimony import Testimony
 from gslb.control.failback.witness_answers import (
     LOST,
-    Document,
-    OwnAnswers,
+    AnswerBuilder,
+    PagedDocument,
     Summary,
     decrypt,
     read_document,
@@ -63,6 +63,7 @@ URGENT_INTERVAL_S = 1.0
 CALM_INTERVAL_S = 10.0
 TIMEOUT_S = 4.0  # a resolver may first wait for a dead name server of the parent zone
 FIRST_ROUND_S = 3.0
+ALIVE_S = 1.5 * CALM_INTERVAL_S  # see `Origins`
 FAILING_S = 25.0  # three calm rounds without an answer
 PAGES_AT_ONCE = 8
 _NO_ANSWER = (OSError, EOFError, UnusableReply, Rejected)
@@ -79,7 +80,7 @@ class _Download:
         content: The JSON of `document`, once it is complete.
     """
 
-    document: Document | None = None
+    document: PagedDocument | None = None
     pages: dict[int, bytes] = field(default_factory=dict)
     content: object = None
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -90,12 +91,13 @@ class _Edge:
     """An edge that is asked.
 
     Attributes:
-        origin: The name of its zone.
+        alive_at: When it last answered or asked. At first, every edge is taken to be alive.
         merged_digest: Of the holds that were last merged, or needed no merging.
     """
 
     name: str
-    origin: str
+    origins: Origins
+    alive_at: float
     merged_digest: str | None = None
     lost: _Download = field(default_factory=_Download)
     holds: _Download = field(default_factory=_Download)
@@ -136,8 +138,9 @@ class Witnesses(Component):
         self._signer = signer
         self._overrides = overrides
         self._evaluate = evaluate
-        self._own = OwnAnswers(context.node, signer)
+        self._own = AnswerBuilder(context.node, signer)
         self._session = secrets.token_bytes(SESSION_BYTES)
+        self._position = 0  # of this edge in `_edges`
         self._numbers = itertools.count()
         self._edges: dict[str, _Edge] = {}  # none without a manual failback
         self._testimonies: dict[str, Testimony] = {}
@@ -168,14 +171,18 @@ class Witnesses(Component):
         return self._plans.config.probe.witnesses or ()
 
     def configure(self, plan: Plan) -> None:
-        self._started_at = min(self._started_at, time.monotonic())
+        now = time.monotonic()
+        self._started_at = min(self._started_at, now)
         is_needed = any(map(has_manual_failback, plan.services.values()))
         origins = witness_origins(self._plans.config) if is_needed else {}
-        known = {(edge.name, edge.origin): edge for edge in self._edges.values()}
-        self._edges = {pair[0]: known.get(pair) or _Edge(*pair) for pair in origins.items()}
+        known = {(edge.name, edge.origins): edge for edge in self._edges.values()}
+        self._edges = {
+            pair[0]: known.get(pair) or _Edge(*pair, now) for pair in sorted(origins.items())
+        }
         self._testimonies = {
             name: one for name, one in self._testimonies.items() if name in origins
         }
+        self._position = sum(name < self._context.node for name in origins)
         asked = self._witnesses if origins else ()
         self._failures = {key: one for key, one in self._failures.items() if key in asked}
 
@@ -183,6 +190,9 @@ class Witnesses(Component):
 
     def _answer(self, slot: int, request: WitnessRequest) -> None:
         """Answer a query that a worker has verified. Before the first Status, `lost` isn't known."""
+        edges = list(self._edges.values())
+        if request.query.sender < len(edges):
+            edges[request.query.sender].alive_at = time.monotonic()
         if self._publisher.number:
             self._update_own()
             data = self._own.answer(request.query, request.key, self._context.now_ms())
@@ -224,6 +234,7 @@ class Witnesses(Component):
             self.reached_at = max(self.reached_at, asked_at)
             self._failures.pop(witness, None)
             return
+        edge.alive_at = time.monotonic()
         ahead_ms = summary.now_ms - self._context.now_ms()
         await asyncio.gather(
             self._take_lost(witness, edge, summary, asked_at),
@@ -255,7 +266,7 @@ class Witnesses(Component):
         edge.merged_digest = summary.holds_digest
 
     async def _download(
-        self, witness: Witness, edge: _Edge, download: _Download, document: Document
+        self, witness: Witness, edge: _Edge, download: _Download, document: PagedDocument
     ) -> object:
         """Return the JSON of a document; None if a page is missing, or another download runs."""
         if download.lock.locked():
@@ -286,9 +297,12 @@ class Witnesses(Component):
     ) -> tuple[WitnessQuery, bytes]:
         """Send one query, and return it with its decrypted answer. Raises one of _NO_ANSWER."""
         nonce = secrets.token_bytes(NONCE_BYTES)
-        query = WitnessQuery(self._session, next(self._numbers) % 2**32, nonce, document, page)
+        number = next(self._numbers) % 2**32
+        query = WitnessQuery(self._position, self._session, number, nonce, document, page)
+        is_alive = edge.name == self._context.node or time.monotonic() - edge.alive_at < ALIVE_S
+        origin = edge.origins.usual if is_alive else edge.origins.retry
         key, *_ = self._plans.plan.witness_keys
-        name = f"{encode_label(query, wire_name(edge.origin), key)}.{edge.origin}"
+        name = f"{encode_label(query, wire_name(origin), key)}.{origin}"
         async with asyncio.timeout(TIMEOUT_S):
             reply = await ask_once(*witness, name, "TXT")
         return query, decrypt("".join(reply.texts).encode("latin-1"), query, key)
@@ -309,7 +323,7 @@ class Witnesses(Component):
         with contextlib.suppress(OSError, EOFError):
             with contextlib.suppress(UnusableReply):
                 async with asyncio.timeout(TIMEOUT_S):
-                    await ask_once(*witness, own.origin, "NS", is_recursive=False)
+                    await ask_once(*witness, own.origins.usual, "NS", is_recursive=False)
             failure.responded_at = time.monotonic()
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
@@ -322,7 +336,7 @@ class Witnesses(Component):
             if snapshot.now - failure.responded_at < FAILING_S:
                 subject = Subject(node=node, aspect=f"witness {address}")
                 headline = f"The witness {address} can't reach {node}"
-                detail = f"it responds, but brings no answer from {self._edges[node].origin}"
+                detail = f"it responds, but brings no answer from {self._edges[node].origins.usual}"
             else:
                 subject = Subject(aspect=f"witness {address}")
                 headline = f"The witness {address} doesn't answer"

@@ -147,10 +147,9 @@ class Responder:
         self._zones.set_claims(world.status.claims)
 
     def _load_plan(self, plan: Plan) -> None:
-        own = plan.witness_zone
-        self._zones = Zones([*plan.zones.values(), *filter(None, [own])], plan.services.values())
-        self._witness_origin = wire_name(own.origin) if own else b""
-        self._witness_keys = plan.witness_keys if own else ()
+        self._zones = Zones([*plan.zones.values(), *plan.witness_zones], plan.services.values())
+        self._witness_origins = {wire_name(zone.origin) for zone in plan.witness_zones}
+        self._witness_keys = plan.witness_keys
         # The cached names that aren't claimed, but may lead to one that is, by CNAME or ALIAS.
         self._depend_on_claims: set[bytes] = set()
         self.takes_updates = any(zone.updates for zone in plan.zones.values())
@@ -600,7 +599,7 @@ class Responder:
         return self._read_witness_name(query.name) if is_plain else None
 
     def _read_witness_name(self, name: bytes) -> tuple[WitnessQuery, bytes] | None:
-        return read_witness_name(name, self._witness_origin, self._witness_keys)
+        return read_witness_name(name, self._witness_origins, self._witness_keys)
 
     def answer_witness(self, wire: bytes, source: str, transport: str, data: bytes) -> bytes:
         """Answer a `witness_query` with a TXT record of `data`, or without records if it is empty."""

@@ -7,17 +7,17 @@ same key encrypts the answer. Every node has that key, so the answering edge als
 import base64
 import binascii
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from hashlib import blake2b
 from hmac import compare_digest
 from typing import NamedTuple
 
-_FIELDS = struct.Struct("!4sI8s7sH")
+_FIELDS = struct.Struct("!B4sI8s6sH")
 _MAC_BYTES = 10
 LABEL_BYTES = (_FIELDS.size + _MAC_BYTES) * 8 // 5  # in base32, because resolvers change the case
 SESSION_BYTES = 4
 NONCE_BYTES = 8
-DOCUMENT_ID_BYTES = 7
+DOCUMENT_ID_BYTES = 6
 SUMMARY = bytes(DOCUMENT_ID_BYTES)
 
 
@@ -25,6 +25,7 @@ class WitnessQuery(NamedTuple):
     """What a label says.
 
     Attributes:
+        sender: The position of the asking edge among the sorted names of all.
         session: Is random for each control process that asks.
         number: Counts the queries of a session, so that a worker can tell new ones from replays.
         nonce: Is random for each query, so that nobody can fetch an answer in advance.
@@ -32,6 +33,7 @@ class WitnessQuery(NamedTuple):
         page: The part of that document.
     """
 
+    sender: int
     session: bytes
     number: int
     nonce: bytes
@@ -54,10 +56,10 @@ def encode_label(query: WitnessQuery, origin: bytes, key: bytes) -> str:
 
 
 def read_witness_name(
-    name: bytes, origin: bytes, keys: Sequence[bytes]
+    name: bytes, origins: Container[bytes], keys: Sequence[bytes]
 ) -> tuple[WitnessQuery, bytes] | None:
     """Return the query in a lower-case wire name and its key; None unless a node has made it."""
-    if not keys or name[0] != LABEL_BYTES or name[1 + LABEL_BYTES :] != origin:
+    if name[0] != LABEL_BYTES or (origin := name[1 + LABEL_BYTES :]) not in origins:
         return None
     try:
         data = base64.b32decode(name[1 : 1 + LABEL_BYTES], casefold=True)

@@ -59,6 +59,7 @@ MAY_START_TASKS = {  # all others use gslb/common/tasks.py, which starts them ag
     "gslb/health/probing/runner.py",  # a TaskGroup of single probes, inside such a task
     "gslb/control/dns/dnssec/keys.py",  # the same for the queries of each zone
     "gslb/control/certificates/acme/issuer.py",  # and for orders
+    "gslb/control/failback/witnesses.py",  # and for the queries through witnesses
     "gslb/http/listeners/handshakes.py",  # one for each connection, like the next two
     "gslb/control/rollout/component.py",  # whoever asked for the reload awaits it
     "gslb/control/balancing/servers/component.py",  # the same for a change

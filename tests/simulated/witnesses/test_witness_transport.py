@@ -10,7 +10,7 @@ import dns.rrset
 import pytest
 
 from gslb.control.failback import witnesses as transport
-from gslb.control.failback.witness_answers import OwnAnswers
+from gslb.control.failback.witness_answers import AnswerBuilder
 from gslb.edge.dns.witness_queries import read_witness_name, witness_keys
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.health.overrides import OVERRIDES_MAX, Drain, Removal
@@ -102,6 +102,22 @@ def test_queries_are_rare_unless_a_region_is_lost_and_a_dead_edge_delays_no_othe
     assert 18 <= len(set(names)) == len(names) <= 20
     assert age_s(cluster, "edge-2", witnesses(cluster).reached_at) < 1.5
     assert witnesses(cluster).testimonies["edge-1"] == last
+
+
+def test_a_silent_edge_is_asked_in_its_second_zone_until_a_query_comes_from_it(new_cluster):
+    """The resolver has given up on that zone, as Unbound does."""
+    cluster = two_sites(new_cluster)
+    start(cluster)
+    cluster.kill("edge-1")
+    cluster.wait(transport.ALIVE_S)
+    zones = {name.split(".")[1] for name in questions_in(cluster, CALM_S)}
+    assert zones == {"gslb-retry-edge-1", "gslb-witness-edge-2"}
+
+    cluster.programs[WITNESS].edit = lambda one: None if "retry" in str(one.question) else one
+    pin(cluster, "edge-2", is_urgent=True)
+    cluster.start("edge-1")
+    cluster.wait(6)
+    assert age_s(cluster, "edge-2", witnesses(cluster).testimonies["edge-1"].asked_at) < 1.5
 
 
 def test_nothing_is_asked_without_a_manual_failback(new_cluster):
@@ -201,14 +217,14 @@ def test_only_the_key_of_the_edge_can_answer_for_it(new_cluster, signer, is_acce
     start(cluster)
     keys = Signer("simulated")
     keys.configure([cluster.key], required=True, node_key=private_keys[signer])
-    answers = OwnAnswers("edge-1", keys)
+    answers = AnswerBuilder("edge-1", keys)
     hold = {"kind": "drain", "target": "virginia", "stamp": [1, 0, "edge-1"]}
     answers.update(frozenset({"virginia"}), [hold])
 
     def edit(response):
         name = response.question[0].name
         shared = witness_keys("simulated", [cluster.key])
-        if found := read_witness_name(name.to_wire(), wire_name(ZONE_1), shared):
+        if found := read_witness_name(name.to_wire(), [wire_name(ZONE_1)], shared):
             data = answers.answer(*found, now_ms=1)
             record = response.answer[0][0].replace(strings=[data[:255], data[255:510], data[510:]])
             response.answer = [dns.rrset.from_rdata(name, 0, record)]

@@ -154,3 +154,40 @@ zone:
         text += f"  - domain: {name}\n    file: {name}.zone\n"
     (folder / "knot.conf").write_text(text)
     return "knotd", "-c", f"{folder}/knot.conf"
+
+
+def bind_resolver(
+    folder: Path, address: str, root: str, anchor: str, more: str = ""
+) -> tuple[str, ...]:
+    """A validating resolver below this root server. `anchor`: the data of its DNSKEY; `more`: other options."""
+    folder.mkdir(exist_ok=True)
+    flags, protocol, algorithm, key = anchor.split(maxsplit=3)
+    (folder / "hints").write_text(f". 3600 NS ns.root.\nns.root. 3600 A {root}\n")
+    (folder / "named.conf").write_text(f"""options {{
+  directory "{folder}"; pid-file none; session-keyfile none;
+  listen-on {{ {address}; }}; allow-recursion {{ any; }};
+  dnssec-validation yes; max-cache-size 8m;
+  {more}
+}};
+controls {{ }};
+trust-anchors {{ . static-key {flags} {protocol} {algorithm} "{key}"; }};
+zone "." {{ type hint; file "hints"; }};
+""")
+    return "named", "-g", "-4", "-n", "1", "-c", f"{folder}/named.conf"
+
+
+def knot_resolver(
+    folder: Path, address: str, root: str, anchor: str, more: str = ""
+) -> tuple[str, ...]:
+    """The same by Knot Resolver; `more`: other lines."""
+    folder.mkdir(exist_ok=True)
+    (folder / "kresd.conf").write_text(f"""net.listen('{address}', 53)
+net.ipv6 = false
+cache.size = 8 * MB
+modules.load('hints > iterate')
+hints.root({{['ns.root.'] = '{root}'}})
+trust_anchors.remove('.')
+trust_anchors.add('. 3600 IN DNSKEY {anchor}')
+{more}
+""")
+    return "kresd", "-n", "-c", f"{folder}/kresd.conf", str(folder)

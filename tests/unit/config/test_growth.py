@@ -60,7 +60,10 @@ VALID = {
     "one pool": {"pool: p#": "pool: web"},
     "capitals": {"  s#.example.com:": "  S#.example.com.:"},
     "wildcards": {"host: s#.example.com": "host: [s#.example.com, '*.s#.example.com']"},
-    "checks": {"east]}": "east], check: {type: http}, steering: failover, failback: manual}"},
+    "checks": {
+        "east]}": "east], check: {type: http}, steering: failover, failback: manual}",
+        "services:": "probe: {witnesses: []}\nservices:",
+    },
     "cookies and URLs": {**DOOR, **STICKY, "east]}": f"east], {URLS}}}"},
     "rules": {
         ROUTES: ROUTES
