@@ -13,8 +13,9 @@ edge:
   dns: {listen: ["HOST:53"], query_log: {file: FOLDER/queries.log}}
   frontdoor: {listen: ["HOST:80"], access_log: {file: FOLDER/door.log}}
   admin: {listen: "HOST:9470"}
+edges: {edge-1: {}}
 acme: {agree_to_terms: true, directory: "https://PEER/acme"}
-probe: {rise: 2, fall: 2, timeout: 5s, resolvers: ["PEER"], ca: FOLDER/ca.pem}
+probe: {rise: 2, fall: 2, timeout: 5s, resolvers: ["PEER"], witnesses: ["PEER"], ca: FOLDER/ca.pem}
 alerts:
   receivers:
     hook: {webhook: "http://PEER/alert"}
