@@ -124,6 +124,26 @@ def test_clients_that_stay_in_their_fence_are_explained_and_fail_no_drill(box):
     assert "from country DE and unknown location stay in eu-west" in report["notes"][0]
 
 
+def test_a_manual_failback_with_witnesses_fails_over_in_a_drill_without_redis(box):
+    (box.config / "cluster.key").write_text("k" * 64)
+    file = box.file("gslb.yaml")
+    settings = file.get()
+    settings.pop("state", None)
+    settings["secrets"] = settings.get("secrets", {}) | {"cluster": {"file": "cluster.key"}}
+    settings["probe"] = settings.get("probe", {}) | {"witnesses": [f"{OUTSIDE}:{free_port()}"]}
+    settings["edges"] = {"edge-1": {"dns": {"public_addresses": ["192.0.2.53"]}}}
+    settings["services"]["www.example.com"] |= {
+        "steering": [{"failover": {"order": ["eu-west", "us-east"]}}],
+        "failback": "manual",
+        "failover_delay": "1s",
+        "spillover": "off",
+    }
+    file.write(settings)
+    done = drill(box, "--kind", "kill", "--for", "12s", "--json")
+    assert done.stdout, done.stderr
+    assert 4 < json.loads(done.stdout)["measurements"]["last_wrong_dns_s"] < 10
+
+
 def test_a_region_that_loses_its_servers_is_drilled_and_leaves_nothing_behind(box, tmp_path):
     _, *words = example("Failover drills and recovery time").split()
     done = box.gslb_here(*words, "--json")

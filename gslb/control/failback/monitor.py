@@ -20,7 +20,7 @@ from gslb.control.failback.problems import (
     unproven_losses,
 )
 from gslb.control.failback.record import KEPT
-from gslb.control.failback.region_losses import RegionLosses
+from gslb.control.failback.region_failback import RegionFailback
 from gslb.control.failback.witnesses import Witnesses
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.servers.monitor import ServerMonitor
@@ -69,7 +69,7 @@ class FailbackMonitor(Component):
         self._witnesses = witnesses
         losses = Losses(context, plans, members, regions, checks, witnesses)
         self._edge = EdgeHolds(context, overrides, losses, witnesses)
-        self._region = RegionLosses(context, plans, members, regions.health, servers)
+        self._region = RegionFailback(context, plans, members, regions.health, servers)
         self._is_edge = context.role == "edge"
         self._services: list[Service] = []
         self._lost_pools: dict[tuple[str, str], LostPool] = {}  # by service and other region

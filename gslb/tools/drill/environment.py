@@ -11,6 +11,7 @@ from gslb.common.text import some_names
 from gslb.config.compile.plan import NodeSettings, compile_plan, edge_settings
 from gslb.config.files.zone_names import zone_of
 from gslb.config.schema.config import Config
+from gslb.control.failback.proof import SETTLED_S
 from gslb.control.plans.comparison.answers import even_sample
 from gslb.control.preflight.takeover import requested_hosts
 from gslb.control.status.client_map import network_text
@@ -279,7 +280,7 @@ def _wait_s(config: Config, service: Service, spec: DrillSpec) -> float:
     elif spec.kind in STALLING_KINDS and config.probe.timeout_s is None:
         wait_s = 2 * ACCEPTED_TIMEOUT_S
     if spec.kind in FAILOVER_KINDS and service.has_manual_failback_in(spec.region):
-        wait_s += service.failover_delay_s + FAILOVER_LAG_S
+        wait_s += max(service.failover_delay_s, SETTLED_S + 1) + FAILOVER_LAG_S
     return wait_s
 
 

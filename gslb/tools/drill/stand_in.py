@@ -81,7 +81,8 @@ class StandIn:
         pair = new_admin_certificate(self._addresses.values())
         (directory / CERTIFICATE).write_text(pair.certificate)
         (directory / "drill.key").write_text(pair.key)
-        (directory / "cookie.key").write_text(secrets.token_hex(32))
+        for name in ("cookie.key", "cluster.key"):
+            (directory / name).write_text(secrets.token_hex(32))
         for name in self._texts.names():
             if name.endswith(".yaml"):
                 real = read(name, self._texts.contents[name]).tree
@@ -105,17 +106,23 @@ class StandIn:
         if any(edge.frontdoor.listen for edge in (config.edge, *config.edges.values())):
             front_door["listen"] = [self._listen()]
         services = real.get("services", {})
+        dns = self._listen()
+        # The real cluster may prove a loss by its witnesses, or by the votes of further edges. This
+        # one has a single edge, which is always reachable, and so can be its own witness.
+        has_proof = config.probe.witnesses or (self.has_store and len(config.edges) > 1)
         return {
             "cluster": "drill",
             "geo": self._geo(real),
             "edge": {
                 "workers": 1,
-                "dns": {"listen": [self._listen()]},
+                "dns": {"listen": [dns]},
                 "frontdoor": front_door,
                 "admin": {"listen": self._listen()},
             },
-            "probe": _only(PROBE, real.get("probe")) | {"ca": CERTIFICATE, "witnesses": []},
-            "secrets": {"cookie": {"file": "cookie.key"}},
+            "edges": {"edge-1": {"dns": {"public_addresses": [str(NAME_SERVER)]}}},
+            "probe": _only(PROBE, real.get("probe"))
+            | {"ca": CERTIFICATE, "witnesses": [dns] if has_proof and config.zones else []},
+            "secrets": {"cookie": {"file": "cookie.key"}, "cluster": {"file": "cluster.key"}},
             "zones": {
                 zone: {"nameservers": {"drill-ns": [str(NAME_SERVER)]}} for zone in config.zones
             },

@@ -596,7 +596,7 @@ GUARDS = [
     ),
     Guard(
         34,
-        "gslb/control/failback/region_losses.py",
+        "gslb/control/failback/region_failback.py",
         "if is_probed and not has_servers(",
         "if not has_servers(",
         "tests/simulated/primaries/test_failover_delay.py -k redis_and_edges",

@@ -104,6 +104,7 @@ def test_edges_agree_on_a_service_and_wait_for_its_manual_failback(new_cluster):
     edges = cluster.topology.edges
     key = f"{API}@dublin"
     cluster.file("gslb.yaml").update(f"services/{API}", failback="manual", failover_delay="0s")
+    cluster.file("gslb.yaml").update("probe", witnesses=[])
     start(cluster)
     dublin.statuses[API] = 503
     cluster.wait(FAILOVER_S + SPREAD_S)

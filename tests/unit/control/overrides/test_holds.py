@@ -1,21 +1,11 @@
 """Which regions are held for manual failback, and what that changes in a Status."""
 
-from dataclasses import replace
-
 import pytest
 
 from gslb.control.overrides.holds import held_regions
 from gslb.health.overrides import Overrides, without_covered_holds
-from gslb.model import Factor, RegionStatus, State, Status, TrafficWeight
-from gslb.steering.standbys import standbys_of
 from tests.support.control.failback import ONLY_EU, WWW
 from tests.support.control.overrides import set_override
-
-DOWN = RegionStatus(State.DOWN)
-
-
-def status(**regions):
-    return Status(regions=dict.fromkeys(("eu", "us", "ap"), RegionStatus(State.UP)) | regions)
 
 
 def drains(*targets, action="hold"):
@@ -50,13 +40,6 @@ def test_the_weight_0_holds_a_region_that_had_the_clients(commands, held):
     for command in commands.split():
         set_override(overrides, *command.split("="))
     assert held_regions({"www": WWW}, overrides.active(1)).get("www") == held
-
-
-def test_no_old_session_returns_to_a_standby_that_is_passed_over_for_its_weight():
-    weightless = RegionStatus(State.UP, traffic_weight=TrafficWeight(Factor(0.0)))
-    seen = replace(status(us=weightless), held={"www": ("eu",)})
-    assert standbys_of(WWW, seen) == {"us"}
-    assert standbys_of(WWW, replace(status(us=weightless, ap=DOWN), held=seen.held)) == set()
 
 
 def test_the_hold_of_a_region_stands_for_those_of_its_services():

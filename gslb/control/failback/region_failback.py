@@ -22,7 +22,7 @@ from gslb.runtime.context import NodeContext
 PROBE_LAG_S = 2.0  # an edge reads a self-report within `probe.interval` and this time
 
 
-class RegionLosses:
+class RegionFailback:
     """Call `evaluate` with each Status.
 
     Attributes:
