@@ -89,7 +89,7 @@ override_options = together(
     click.option(
         "--break-glass",
         is_flag=True,
-        help="Ignore the `safety` rules. This is recorded in the history.",
+        help="Ignore the `safety` rules, which is recorded in the history, or shorten an earlier drain.",
     ),
 )
 

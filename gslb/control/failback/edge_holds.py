@@ -71,6 +71,7 @@ class EdgeHolds:
         kept_elsewhere: Collection[str],
         now: float,
         *,
+        hears_edge: bool,
         is_isolated: bool,
     ) -> None:
         """Take one step for each service.
@@ -80,7 +81,8 @@ class EdgeHolds:
             pools: The pools that the regions report as lost.
             kept_elsewhere: Each lost `service@region` that keeps its clients at another edge.
             now: The time on the monotonic clock.
-            is_isolated: See Sighting.
+            hears_edge: See Sighting.
+            is_isolated: Likewise.
         """
         pairs = [(one.name, region) for one in self._services for region in one.region_names]
         self.lost = {pair for pair in pairs if is_lost(status.of(*pair))}
@@ -97,6 +99,7 @@ class EdgeHolds:
                 losses={one: losses[name, one] for one in regions if (name, one) in losses},
                 unknown=unknown,
                 kept_elsewhere=[one for one in regions if service_key(name, one) in kept_elsewhere],
+                hears_edge=hears_edge,
                 is_isolated=is_isolated,
             )
             self.records[name], new = step(service, self.records[name], seen, now)

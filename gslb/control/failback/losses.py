@@ -111,9 +111,9 @@ class Losses:
     def _round_s(self, pair: Pair, status: Status) -> float:
         if is_lost(status.regions.get(pair[1])):
             probes = self._regions.observations.get(pair[1])
-            return probes.round_s if probes else 0.0
+            return probes.round_s if probes and not probes.answered else 0.0
         checks = self._checks.observation_of(pair)
-        return checks.options.interval_s if checks else 0.0
+        return checks.options.interval_s if checks and not checks.responded else 0.0
 
     def _failing_since(
         self, pair: Pair, status: Status, pool: LostPool | None, now: float

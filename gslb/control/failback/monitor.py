@@ -114,8 +114,14 @@ class FailbackMonitor(Component):
         """
         at_edges = self._failovers_at_edges(status, now)
         if self._is_edge:
-            is_isolated = self._regions.isolated
-            self._edge.evaluate(status, self._lost_pools, at_edges, now, is_isolated=is_isolated)
+            self._edge.evaluate(
+                status,
+                self._lost_pools,
+                at_edges,
+                now,
+                hears_edge=bool(self._members.of_region("", now)),
+                is_isolated=self._regions.isolated,
+            )
             self._failovers_in_s = self._edge.failovers_in_s()
             if self._failovers_in_s.keys() != status.failovers_in_s.keys():
                 self._announce_delays(self._failovers_in_s.keys() - status.failovers_in_s.keys())

@@ -58,7 +58,7 @@ class Loss:
         votes: How many of the `voters` see it down.
         objectors: The other edges that have lately said that they still have it.
         uplink: None without witnesses.
-        round_s: The time in which this edge checks the region again.
+        round_s: The time in which this edge checks the region again; 0 if it has responded.
     """
 
     since: float

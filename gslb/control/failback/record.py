@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from gslb.common.lww_map import Stamp
 from gslb.control.failback.failover_delay import FailureTimer
-from gslb.control.failback.proof import Doubt, Loss, doubt_of, never_reached
+from gslb.control.failback.proof import SETTLED_S, Doubt, Loss, doubt_of, never_reached
 from gslb.control.failback.stops import NO_EPOCH, Orders, Stop
 from gslb.control.overrides.holds import is_its_turn, is_replaced
 from gslb.model import RegionStatus, Service, State, Status
@@ -67,6 +67,7 @@ class RegionRecord:
         left_s: What is left of the delay, while it is FAILING.
         doubt: Why it isn't held, while it is UNPROVEN, NEVER_REACHED or VACATED.
         epoch: That of its Orders, while it is TAKEN_OUT. An undrain changes it, but no expiry.
+        disputed_at: When another edge last had it, while it was lost here.
         was_seen_lost: This edge has seen it fail, and has learned nothing since, as after a restart.
     """
 
@@ -75,6 +76,7 @@ class RegionRecord:
     left_s: float = 0.0
     doubt: Doubt | None = None
     epoch: Stamp | None = None
+    disputed_at: float = -math.inf
     was_seen_lost: bool = False
 
 
@@ -112,6 +114,7 @@ class Sighting:
         losses: For each region that `is_lost` in that Status.
         unknown: The regions of which this edge knows only silence since its start (rule 36).
         kept_elsewhere: The lost regions that still have their clients at another edge.
+        hears_edge: Whether another edge reports through Redis, so that `kept_elsewhere` is complete.
         is_isolated: This edge reaches no region, so the states are only the last known ones.
     """
 
@@ -120,6 +123,7 @@ class Sighting:
     losses: Mapping[str, Loss] = field(default_factory=dict)
     unknown: Collection[str] = ()
     kept_elsewhere: Collection[str] = ()
+    hears_edge: bool = False
     is_isolated: bool = False
 
 
@@ -156,6 +160,9 @@ def _caught_up(service: Service, record: ServiceRecord, seen: Sighting) -> Servi
     if record.epoch == _epoch(seen):
         return record
     usual = _usual(service, seen.status, seen.status.held.get(service.name, ()))
+    if seen.hears_edge and (saved := record.epoch):
+        # An operator may have ended the hold of a region that is still lost. The other edges know.
+        usual = [one for one in usual if one not in seen.losses or seen.orders[one].epoch <= saved]
 
     def is_still_true(name: str, one: RegionRecord) -> bool:
         if one.stage is Stage.TAKEN_OUT:
@@ -264,14 +271,21 @@ class _Turn:
         if states[name] is State.DRAINING:
             delay_s = max(delay_s, SELF_DRAIN_S)
         timer = before.timer.advanced(loss.failing_since if loss else None, delay_s, now)
-        left_s = delay_s - timer.failed_s(now)
         if loss is None:
             is_outranked = states[name] is State.UNKNOWN and State.UP in states.values()
             stage = Stage.UNCHECKED if is_outranked else Stage.SERVING
             return RegionRecord(stage, timer, was_seen_lost=was_seen_lost)
-        if left_s > 0 and before.stage is not Stage.UNPROVEN:
-            return RegionRecord(Stage.FAILING, timer, left_s, was_seen_lost=True)
-        return RegionRecord(Stage.UNPROVEN, timer, doubt=doubt_of(loss, now), was_seen_lost=True)
+        left_s = 0.0 if before.stage is Stage.UNPROVEN else delay_s - timer.failed_s(now)
+        disputed_at = before.disputed_at
+        if not loss.is_disputed:
+            # A broken link must not use up the delay of a brief failure that comes later.
+            left_s = max(left_s, disputed_at + delay_s - now)
+        elif now - loss.since > SETTLED_S:  # until then, the other edge may just be slower
+            disputed_at = now
+        lost = RegionRecord(Stage.FAILING, timer, disputed_at=disputed_at, was_seen_lost=True)
+        if left_s > 0:
+            return replace(lost, left_s=left_s)
+        return replace(lost, stage=Stage.UNPROVEN, doubt=doubt_of(loss, now))
 
     def decide_losses(self, now: float) -> None:
         """Hold the lost regions whose delay is over, if that is proven and another can serve."""

@@ -5,9 +5,9 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from gslb.common.lww_map import Stamp
-from gslb.control.overrides.holds import HoldIndex
-from gslb.health.overrides import Hold, Override, OverrideIndex, ServicePause
-from gslb.model import Service, service_key
+from gslb.control.overrides.holds import Epochs, HoldIndex
+from gslb.health.overrides import Hold, Override
+from gslb.model import Service
 
 # An edge sets the hold this long before an override expires. Otherwise the region's nodes, which
 # notice the expiry by themselves, would serve some requests before the hold has reached them.
@@ -30,7 +30,7 @@ class Orders(NamedTuple):
 
     Attributes:
         epoch: The stamp of the newest entry for it, including tombstones. An expiry doesn't change it.
-        is_regional: Whether the override that stops it, or else that entry, is for the whole region.
+        is_regional: Whether the override that stops it, or has expired, is for the whole region.
     """
 
     stop: Stop = Stop.NONE
@@ -42,13 +42,10 @@ def read_orders(
     services: Iterable[Service], entries: Collection[Override], now_ms: int
 ) -> dict[str, dict[str, Orders]]:
     """Return the orders by service and region, given all entries of the map of overrides."""
-    known = sorted(
-        (one for one in entries if not (one.parsed_target.pool or isinstance(one, ServicePause))),
-        key=lambda one: one.stamp,
-    )
-    newest = OverrideIndex(known)
-    present = HoldIndex([one for one in known if one.is_active(now_ms)])
-    soon = HoldIndex([one for one in known if one.is_active(now_ms + EXPIRY_LEAD_MS)])
+    epochs = Epochs(entries)
+    present = HoldIndex([one for one in epochs.entries if one.is_active(now_ms)])
+    soon = HoldIndex([one for one in epochs.entries if one.is_active(now_ms + EXPIRY_LEAD_MS)])
+    ever = HoldIndex(epochs.entries)
 
     def stop(service: str, region: str) -> Stop:
         override = present.of(service, region)
@@ -61,15 +58,11 @@ def read_orders(
         return Stop.LASTING if soon.of(service, region) else Stop.EXPIRING
 
     def orders(service: str, region: str) -> Orders:
-        found = filter(None, map(newest.latest, (service_key(service, region), region)))
-        last = max(found, key=lambda one: one.stamp, default=None)
+        last = epochs.of(service, region)
         if last is None:
             return Orders()
-        return Orders(
-            stop(service, region),
-            last.stamp,
-            not (present.of(service, region) or last).parsed_target.service,
-        )
+        cause = present.of(service, region) or ever.of(service, region) or last
+        return Orders(stop(service, region), last.stamp, not cause.parsed_target.service)
 
     return {
         service.name: {region.name: orders(service.name, region.name) for region in service.regions}

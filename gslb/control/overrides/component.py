@@ -7,7 +7,7 @@ means, api.py checks the requests of operators, and resolution.py applies overri
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from itertools import islice
 
@@ -22,7 +22,7 @@ from gslb.control.overrides.effects import (
     overrides_by_server,
     weight_factors,
 )
-from gslb.control.overrides.holds import stopped_by
+from gslb.control.overrides.holds import Epochs, stopped_by
 from gslb.control.overrides.leases import is_renewal
 from gslb.control.overrides.models import (
     DRAINED,
@@ -147,7 +147,8 @@ class OverrideControl(Component):
             ChangeRefused: See `apply_request`.
         """
         now_ms = self._context.now_ms()
-        before = {key: one for key, one in self.overrides.entries.items() if one.is_active(now_ms)}
+        entries = list(self.overrides.entries.values())
+        before = {one.key: one for one in entries if one.is_active(now_ms)}
         changes = apply_request(
             self.overrides, request, now_ms, breaks_glass=bool(violation), undo_log=self._undo_log
         )
@@ -157,7 +158,7 @@ class OverrideControl(Component):
                 author = request.author if request.undo else ""
                 self._emit_change(replace(change, author=author or change.author), violation)
         if (ended := before.get(changes[0].key)) and ended.expires_ms and not ended.lease_id:
-            self._forestall_holds(ended, sorted(before.values(), key=lambda one: one.stamp))
+            self._forestall_holds(ended, Epochs(entries))
         self._save()
         self._evaluate()  # the operator's override counts at once
         if request.is_removal or request.lease:
@@ -279,24 +280,33 @@ class OverrideControl(Component):
             self._merge_from(member)
         self._save()
 
-    def _forestall_holds(self, ended: Override, active: Sequence[Override]) -> None:
+    def _forestall_holds(self, ended: Override, epochs: Epochs) -> None:
         """Leave tombstones for the holds that an override would have left when it expires.
 
-        An edge that doesn't hear of this change still sets them then: see `hold`.
+        An edge that doesn't hear of this change still sets them then: see `hold`. The tombstones
+        are just newer than those holds, so they end no other hold that is still on its way here.
+
+        Args:
+            ended: It has been replaced or removed.
+            epochs: From before that.
         """
         now_ms = self._context.now_ms()
+        active = [one for one in epochs.entries if one.is_active(now_ms)]
         pairs = stopped_by(ended, self._plans.plan.services.values(), active)
-        targets = {
-            target
-            for service, region in islice(pairs, OVERRIDES_MAX)
-            for target in (service_key(service.name, region), region)
-        }
-        targets -= {
-            one.target for one in (*states_in(self.active()), ended) if one.key[1] == STATE_SLOT
-        }
+        stamps: dict[str, Stamp] = {}
+        for service, region in islice(pairs, OVERRIDES_MAX):
+            stamp = (epochs.of(service.name, region) or ended).stamp
+            stamps[service_key(service.name, region)] = stamp
+            if not ended.parsed_target.service:
+                stamps[region] = max(stamp, stamps.get(region, stamp))
+        in_use = {one.key for one in self.active()}
+        successor = self.overrides.successor
         removals = [
-            Removal(target=one, author=FAILBACK, stamp=self.overrides.tick(now_ms), since_ms=now_ms)
-            for one in sorted(targets)
+            Removal(
+                target=target, author=FAILBACK, stamp=successor(successor(stamp)), since_ms=now_ms
+            )
+            for target, stamp in stamps.items()
+            if (target, STATE_SLOT) not in in_use
         ]
         self.overrides.merge_entries(removals, now_ms)
 

@@ -14,6 +14,7 @@ from gslb.health.overrides import (
     Drain,
     Override,
     OverrideIndex,
+    ServicePause,
     StateOverride,
     TakeOut,
     Weight,
@@ -38,6 +39,21 @@ class HoldIndex:
         weights = map(self._weights.latest, (service_key(service, region), region))
         overrides = self._states.of_service(service, region), *weights
         return next((one for one in overrides if one and stops_clients(one)), None)
+
+
+class Epochs:
+    """Finds the newest entry for a service in a region, among all entries including tombstones."""
+
+    def __init__(self, entries: Iterable[Override]) -> None:
+        known = (
+            one for one in entries if not (one.parsed_target.pool or isinstance(one, ServicePause))
+        )
+        self.entries = sorted(known, key=lambda one: one.stamp)
+        self._index = OverrideIndex(self.entries)
+
+    def of(self, service: str, region: str) -> Override | None:
+        found = filter(None, map(self._index.latest, (service_key(service, region), region)))
+        return max(found, key=lambda one: one.stamp, default=None)
 
 
 def held_regions(

@@ -65,7 +65,10 @@ class OverrideRequest(StrictModel):
         Annotated[Duration, DurationRange("0s", "366d")] | None,
         doc("for the drain of a region: the time by which its sessions must have moved"),
     ] = None
-    break_glass: Annotated[bool, doc("ignore the safety rules; this is recorded")] = False
+    break_glass: Annotated[
+        bool,
+        doc("ignore the safety rules, which is recorded, and the later end of an earlier drain"),
+    ] = False
     lease: Annotated[
         LeaseId | None,
         doc(

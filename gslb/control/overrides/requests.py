@@ -62,8 +62,10 @@ def apply_request(
     override = replace(override, broke_glass=breaks_glass)
     if request.lease:
         override = leased(override, request.sequence, current, now_ms)
-    elif isinstance(override, TakeOut) and _outlasts(current, override):
-        override = replace(override, expires_ms=current.expires_ms)
+    elif isinstance(override, TakeOut) and not request.break_glass and _outlasts(current, override):
+        reasons = dict.fromkeys(filter(None, (*current.reason.split("; "), override.reason)))
+        reason = "; ".join(reasons)[:TEXT_MAX]
+        override = replace(override, expires_ms=current.expires_ms, reason=reason)
     changes = [override]
     if request.action == "auto" and not request.lease:
         # A service's check often fails before its region does, so its hold ends with the region's.

@@ -181,7 +181,7 @@ def expiry_effects(
         yield Effect(
             "warning",
             f"{override.target} stays out {end}, because the override before this one did. "
-            f"`gslb undrain {shlex.quote(override.target)}` ends it sooner.",
+            "With --break-glass, the shorter time applies.",
         )
     for region in sorted({region for _, region in held}):
         names = [service for service, one in held if one == region]

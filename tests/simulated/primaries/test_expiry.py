@@ -83,6 +83,29 @@ def test_an_edge_that_has_missed_the_undrain_moves_nobody_at_the_expiry(new_clus
 
 
 @long
+def test_a_longer_drain_of_one_service_neither_ends_nor_begins_a_hold_of_the_region(new_cluster):
+    cluster = new_cluster(edge_count=2, store_count=2, servers_per_region=1)
+    configure(cluster, steering=["failover"], failover_delay="0s")
+    other = {"regions": ["dublin", "virginia"], "steering": ["failover"], "failover_delay": "0s"}
+    cluster.file("dublin.yaml").add("failback", "manual")
+    cluster.file("gslb.yaml").update("services", **{"other.example.com": other})
+    start(cluster)
+    for _ in range(2):
+        cluster.output("drain", TARGET, "--for", "5s")
+    cluster.wait(7)
+    assert waiting(cluster) == [TARGET]
+
+    cluster.output("undrain", TARGET)
+    cluster.output("drain", TARGET, "--for", "1h")
+    cluster.wait(SPREAD_S)
+    site = ["edge-1", "redis", "dublin"]
+    with cut(cluster, site, ["edge-2", "redis-2", "virginia", WITNESS]):
+        cluster.until(lambda: "dublin" in waiting(cluster, "edge-2"), within_s=15, poll_s=1)
+        cluster.output("drain", TARGET, "--for", "2h", "--break-glass", "--reason", "a test")
+    cluster.until(lambda: "dublin" in waiting(cluster), within_s=10)
+
+
+@long
 def test_the_hold_begins_although_the_edges_were_away_at_the_expiry(new_cluster):
     cluster = started(new_cluster)
     cluster.output("drain", "dublin", "--for", "8s")
@@ -97,7 +120,8 @@ def test_the_hold_begins_although_the_edges_were_away_at_the_expiry(new_cluster)
 def test_more_services_than_the_map_has_room_for_are_all_held(new_cluster):
     manual = {"regions": ["dublin", "virginia"], "steering": ["failover"], "failback": "manual"}
     cluster = started(new_cluster, **{f"s{n}.example.com": manual for n in range(110)})
-    cluster.output("drain", "dublin", "--for", "5s")
+    for _ in range(2):
+        cluster.output("drain", "dublin", "--for", "5s")
     cluster.wait(7)
     assert waiting(cluster) == ["dublin"]
 
@@ -110,3 +134,7 @@ def test_a_second_drain_does_not_shorten_the_first(new_cluster):
     assert "stays out until it is removed" in cluster.output("drain", "dublin", "--for", "2s")
     cluster.wait(3)
     assert cluster.resolve() == ["virginia"]
+    assert [one.reason for one in cluster.status().overrides] == ["disks"]
+
+    cluster.output("drain", "dublin", "--for", "2s", "--break-glass", "--reason", "repaired")
+    cluster.until(lambda: cluster.resolve() == ["dublin"], within_s=3)

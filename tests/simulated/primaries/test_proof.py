@@ -117,7 +117,7 @@ def test_an_objection_outlasts_a_restart_of_its_edge_but_not_the_loss_of_its_sit
         cluster.wait(OBJECTION_S)
         assert dns_regions(cluster) == PRIMARY
         with cluster.power_off("dublin"):
-            cluster.until(lambda: waiting(cluster, "edge-2"), OBJECTION_S + 2, poll_s=1)
+            cluster.until(lambda: waiting(cluster, "edge-2"), OBJECTION_S + DELAY_S + 2, poll_s=1)
 
 
 @pytest.mark.parametrize(

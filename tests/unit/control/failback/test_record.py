@@ -97,7 +97,6 @@ def test_the_view_from_a_partition_does_not_hold_the_standby_that_has_the_client
     edge.command("www@eu", "hold")
     assert watch(edge, 30, us="down", evidence={"us": DISPUTED}) == []
     assert edge.answer() == ["us"]
-    assert edge.look(1, us="down") == ["us"], "once it is proven, no second delay follows"
 
 
 def test_an_unproven_loss_moves_nobody_but_its_delay_runs():
@@ -107,6 +106,14 @@ def test_an_unproven_loss_moves_nobody_but_its_delay_runs():
     assert watch(edge, 600, eu="down", evidence={"eu": ALONE}) == []
     assert (edge.stage("eu"), edge.answer()) == (Stage.UNPROVEN, ["eu"])
     assert "only 2 of 4" in edge.record.of("eu").doubt.text
+    assert edge.look(1, eu="down") == ["eu"]
+
+
+@pytest.mark.parametrize("link_down_s", [20, 60])
+def test_a_broken_link_does_not_use_up_the_delay_of_a_later_failure(link_down_s):
+    edge = running(DELAYED)
+    watch(edge, link_down_s, eu="down", evidence={"eu": DISPUTED})
+    assert watch(edge, 24, eu="down") == []
     assert edge.look(1, eu="down") == ["eu"]
 
 
@@ -186,6 +193,16 @@ def test_an_edge_that_was_away_during_a_failback_does_not_send_clients_to_the_st
     edge.restart()
     edge.look(3600, eu="down")  # it has failed again
     assert edge.answer() == ["eu"]
+
+
+def test_an_edge_that_was_away_does_not_hold_again_what_an_operator_has_released():
+    edge = running(DELAYED)
+    edge.command("www@eu", "auto")
+    edge.restart()
+    assert (watch(edge, 60, eu="down", sighting={"hears_edge": True}), edge.answer()) == (
+        [],
+        ["us"],
+    )
 
 
 # Operators
