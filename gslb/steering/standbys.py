@@ -1,7 +1,6 @@
 """Tells the regions that have the clients of a service from its standbys, without a query."""
 
 from collections.abc import Collection, Iterable
-from itertools import product
 
 from gslb.model import Candidate, Client, Policy, Region, RegionStatus, Service, State, Status
 from gslb.steering.engine import Ranking
@@ -11,6 +10,8 @@ from gslb.steering.policies.tiers import Tiers
 from gslb.steering.restrictions import fenced_groups
 from gslb.steering.traffic_weight import traffic_weight_of
 
+_UP = RegionStatus(State.UP)
+
 
 def is_lost(status: RegionStatus | None) -> bool:
     """Whether a region can't take clients for a reason of its own, and not by an override."""
@@ -19,9 +20,9 @@ def is_lost(status: RegionStatus | None) -> bool:
 
 def usual_regions(service: Service, held: Collection[str]) -> tuple[str, ...]:
     """Return the regions that have the clients of a service while none fails."""
-    all_up = Status(regions={one.name: RegionStatus(State.UP) for one in service.regions})
+    all_up = Status(regions=dict.fromkeys(service.region_names, _UP))
     regions = (region for region in service.regions if region.name not in held)
-    return tuple(region.name for region in regions_with_clients(service, regions, all_up))
+    return tuple(regions_with_clients(service, regions, all_up))
 
 
 def standbys_of(service: Service, status: Status) -> frozenset[str]:
@@ -47,30 +48,25 @@ def is_idle_standby(region: str, status: Status, service: Service) -> bool:
     return region in standbys and all(weight >= 1.0 for weight in weights)
 
 
-def regions_with_clients(
-    service: Service, regions: Iterable[Region], status: Status
-) -> dict[Region, State]:
-    """Return those of `regions` that aren't lost and get clients of the service, with states."""
-    health = {region: status.of(service.name, region.name) for region in regions}
-    usable = {
-        region: each
-        for region, each in health.items()
-        if each is not None and each.state is not State.DOWN and not is_lost(each)
-    }
-    pool = [region for region, each in usable.items() if each.state is not State.DRAINING]
-    pool = (
-        [region for region in pool if usable[region].traffic_weight.weight.value]
-        or pool
-        or [*usable]
-    )
-    takers: dict[Region, State] = {}
-    groups = {frozenset(region.name for region in pool), *fenced_groups(service)}
-    for chain, group in product((service.chain, *service.chains_by_location.values()), groups):
-        ranking = tuple(Candidate(one, usable[one].state) for one in pool if one.name in group)
-        if ranking and not service.takes_claims:
-            ranking = _without_standbys(chain, ranking)
-        takers |= {candidate.region: candidate.state for candidate in ranking}
-    return {region: takers[region] for region in pool if region in takers}
+def regions_with_clients(service: Service, regions: Iterable[Region], status: Status) -> list[str]:
+    """Return the names of those of `regions` that aren't lost, and get clients of the service."""
+    usable = [
+        (Candidate(region, health.state), health.traffic_weight.weight.value)
+        for region in regions
+        if (health := status.of(service.name, region.name)) is not None
+        if health.state is not State.DOWN and not is_lost(health)
+    ]
+    serving = [(one, weight) for one, weight in usable if one.state is not State.DRAINING]
+    pool = [one for one, weight in serving if weight] or [one for one, _ in serving or usable]
+    names = [one.region.name for one in pool]
+    if len(pool) < 2 or service.takes_claims:
+        return names
+    takers: set[str] = set()
+    for group in (names, *fenced_groups(service)):
+        ranking = tuple(one for one in pool if one.region.name in group)
+        for chain in (service.chain, *service.chains_by_location.values()) if ranking else ():
+            takers.update(one.region.name for one in _without_standbys(chain, ranking))
+    return [name for name in names if name in takers]
 
 
 def _without_standbys(chain: Iterable[Policy], ranking: Ranking) -> Ranking:

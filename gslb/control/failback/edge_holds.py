@@ -19,7 +19,7 @@ from gslb.control.failback.record import (
     Stage,
     step,
 )
-from gslb.control.failback.stops import NO_EPOCH, Orders, read_orders
+from gslb.control.failback.stops import EXPIRY_LEAD_MS, NO_EPOCH, Orders, read_orders
 from gslb.control.failback.witnesses import Witnesses
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.holds import manual_services
@@ -50,6 +50,12 @@ class EdgeHolds:
         self._plan: Plan | None = None
         self._services: list[Service] = []
         self._saved = SavedServing()
+        # By service, the inputs with which another step would change nothing, because no timer runs.
+        self._settled: dict[str, object] = {}
+        self._orders: tuple[object, Mapping[str, Mapping[str, Orders]]] = (
+            None,
+            {},
+        )  # with its inputs
         self.records: dict[str, ServiceRecord] = {}
         self.lost: set[Pair] = set()
         context.directory.restore("serving", self._restore)
@@ -57,6 +63,7 @@ class EdgeHolds:
     def configure(self, plan: Plan) -> None:
         automatic = self._plan.services.keys() - self.records.keys() if self._plan else ()
         self._plan = plan
+        self._settled, self._orders = {}, (None, {})
         self._services = manual_services(plan.services.values())
         self.records = {
             service.name: self.records.get(service.name)
@@ -88,11 +95,20 @@ class EdgeHolds:
         self.lost = {pair for pair in pairs if is_lost(status.of(*pair))}
         losses = self._losses.collect(self.lost, status, pools, now)
         unknown = self._losses.unknown({region for _, region in pairs}, now)
-        entries = self._overrides.overrides.entries.values() if pairs else ()
-        orders = read_orders(self._services, entries, self._context.now_ms())
+        orders = self._read_orders() if pairs else {}
         holds: dict[str, dict[str, NewHold]] = {}  # by region and service
         for service in self._services:
             name, regions = service.name, service.region_names
+            held = status.held.get(name, ())
+            inputs = (
+                [status.of(name, one) for one in regions],
+                held,
+                orders[name],
+                unknown,
+                is_isolated,
+            )
+            if self._settled.get(name) == inputs:
+                continue
             seen = Sighting(
                 status=status,
                 orders=orders[name],
@@ -102,7 +118,10 @@ class EdgeHolds:
                 hears_edge=hears_edge,
                 is_isolated=is_isolated,
             )
-            self.records[name], new = step(service, self.records[name], seen, now)
+            before = self.records[name]
+            self.records[name], new = step(service, before, seen, now)
+            is_settled = self.records[name] == before and seen.losses.keys() <= set(held)
+            self._settled[name] = inputs if is_settled else None
             for hold in new:
                 holds.setdefault(hold.region, {})[name] = hold
         for region, by_service in holds.items():
@@ -110,6 +129,17 @@ class EdgeHolds:
         self._tell_witnesses(pairs, status)
         self._decide_provisional_holds(losses, status, now)
         self._save()
+
+    def _read_orders(self) -> Mapping[str, Mapping[str, Orders]]:
+        """They change only with the overrides, or when one of these is about to expire, or has."""
+        now_ms = self._context.now_ms()
+        entries = list(self._overrides.overrides.entries.values())
+        ending = [
+            (one.is_active(now_ms), one.is_active(now_ms + EXPIRY_LEAD_MS)) for one in entries
+        ]
+        if self._orders[0] != (entries, ending):
+            self._orders = (entries, ending), read_orders(self._services, entries, now_ms)
+        return self._orders[1]
 
     def _targets(
         self,

@@ -185,7 +185,7 @@ def _takers(
         for name in states.keys() & kept:
             states[name] = RegionStatus(State.UP, traffic_weight=states[name].traffic_weight)
         status = Status(regions=states)
-    return [region.name for region in regions_with_clients(service, regions, status)]
+    return regions_with_clients(service, regions, status)
 
 
 def _usual(service: Service, status: Status, held: Collection[str]) -> list[str]:

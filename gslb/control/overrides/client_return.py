@@ -153,4 +153,4 @@ def _settled_share(service: Service, region: str, health: RegionStatus, status: 
 
 def _gets_clients(service: Service, region: str, status: Status) -> bool:
     """A standby that recovers, for example, takes nobody from the primary."""
-    return any(one.name == region for one in regions_with_clients(service, service.regions, status))
+    return region in regions_with_clients(service, service.regions, status)

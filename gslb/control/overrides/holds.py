@@ -114,13 +114,13 @@ def is_its_turn(service: Service, region: str, held: Collection[str], status: St
     regions = [one for one in service.regions if one.name == region or one.name not in held]
     states = {one.name: state for one in regions if (state := status.of(service.name, one.name))}
     released = Status(regions=states | {region: RegionStatus(State.UP)})
-    return any(one.name == region for one in regions_with_clients(service, regions, released))
+    return region in regions_with_clients(service, regions, released)
 
 
 def is_replaced(service: Service, region: str, held: Collection[str], status: Status) -> bool:
     """Whether other regions serve the clients that an override keeps from this one."""
     regions = [one for one in service.regions if one.name not in held]
-    takers = {one.name for one in regions_with_clients(service, regions, status)}
+    takers = regions_with_clients(service, regions, status)
     return bool(takers) and region not in takers and is_its_turn(service, region, held, status)
 
 

@@ -97,7 +97,7 @@ class Edge:
             return list(stranded)
         regions = [one for one in self.service.regions if one.name not in self.held]
         status = self._status(self.record.in_stages(KEPT))
-        return [one.name for one in regions_with_clients(self.service, regions, status)]
+        return regions_with_clients(self.service, regions, status)
 
     def restart(self):
         self.record = replace(self.record, is_current=False, unserved_at=self.now)
