@@ -25,10 +25,10 @@ from gslb.control.rollout.start_config import choose_start, keep_signed
 from gslb.errors import NodeError
 from gslb.model import Listener
 from gslb.model.redis_url import parse_redis_url
+from gslb.model.types import CLUSTER_KEY_VARIABLE
 from gslb.node.preload import preload
 from gslb.node.supervisor.supervisor import Supervisor
 from gslb.runtime.context import (
-    CLUSTER_KEY,
     OPERATOR,
     CommandLineSettings,
     NodeContext,
@@ -98,7 +98,7 @@ def run_node(
         command_line=CommandLineSettings(
             tuple(redis),
             state_directory,
-            environment.get(CLUSTER_KEY, ""),
+            environment.get(CLUSTER_KEY_VARIABLE, ""),
             environment.get(OPERATOR, ""),
         ),
         environment=environment,

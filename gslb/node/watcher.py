@@ -27,7 +27,8 @@ from gslb.kubernetes.cluster_reflector import ClusterReflector
 from gslb.kubernetes.gateways import GATEWAYS
 from gslb.kubernetes.objects import ENDPOINT_SLICES, HOST_SOURCES, GatewayRoute
 from gslb.kubernetes.reflector import NOT_LISTED
-from gslb.runtime.context import CLUSTER_KEY, CommandLineSettings
+from gslb.model.types import CLUSTER_KEY_VARIABLE
+from gslb.runtime.context import CommandLineSettings
 
 PUBLISH_INTERVAL_S = 0.5  # changes within this time are published together
 CONFIG_POLL_S = 1.0
@@ -183,7 +184,9 @@ class _WatcherConfig:
             raise UnknownName("region", self._region, config.regions)
         if not config.state.redis:
             raise NodeError(f"{self._directory}/gslb.yaml: a watcher needs Redis: set state.redis")
-        return CommandLineSettings(cluster_key=os.environ.get(CLUSTER_KEY, "")).apply_to(config)
+        return CommandLineSettings(cluster_key=os.environ.get(CLUSTER_KEY_VARIABLE, "")).apply_to(
+            config
+        )
 
 
 def run_watcher(directory: Path, region: str, node_id: str, readiness_port: int | None) -> int:

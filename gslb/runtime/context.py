@@ -22,7 +22,6 @@ from gslb.errors import UnknownName
 from gslb.model import Listener, Operator
 from gslb.model.identifiers import NodeId
 from gslb.model.problems import Problem
-from gslb.model.types import CLUSTER_KEY_VARIABLE
 from gslb.runtime.clock import NodeClock
 from gslb.runtime.sealed_memory import SealedMemory
 from gslb.runtime.shared_memory import CLOCK_WRONG_MS, Scoreboard
@@ -33,8 +32,7 @@ if TYPE_CHECKING:
 
 # `discard_waiting` discards at most this many packets or connections from one socket.
 WAITING_MAX = 16_384
-# Environment variables for the demo: the cluster key, and an operator as `NAME sha256:…`.
-CLUSTER_KEY = CLUSTER_KEY_VARIABLE
+# An environment variable for the demo: an operator as `NAME sha256:…`.
 OPERATOR = "GSLB_OPERATOR"
 
 Role = Literal["edge", "region"]

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterable
 
 from gslb.model import Candidate, Client, Policy, Region, RegionStatus, Service, State, Status
 from gslb.steering.engine import Ranking
+from gslb.steering.families import up_first
 from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.fence import Fence
 from gslb.steering.policies.tiers import Tiers
@@ -70,10 +71,13 @@ def regions_with_clients(service: Service, regions: Iterable[Region], status: St
 
 
 def _without_standbys(chain: Iterable[Policy], ranking: Ranking) -> Ranking:
-    """Only `tiers` and `failover` treat all clients alike, and so make a region a standby."""
+    """Only `tiers` and `failover` treat all clients alike, and so make a region a standby.
+
+    Unlike `families.primaries`, this keeps the regions that any client may get, to be sure of a hold.
+    """
     for policy in chain:
         if isinstance(policy, (Tiers, Failover)):
             ranking = policy.apply(ranking, None, Client(0)).candidates
         elif not isinstance(policy, Fence):
             return ranking
-    return (min(ranking, key=lambda candidate: candidate.state is State.UNKNOWN),)
+    return up_first(ranking)[:1]

@@ -52,10 +52,8 @@ class EdgeHolds:
         self._saved = SavedServing()
         # By service, the inputs with which another step would change nothing, because no timer runs.
         self._settled: dict[str, object] = {}
-        self._orders: tuple[object, Mapping[str, Mapping[str, Orders]]] = (
-            None,
-            {},
-        )  # with its inputs
+        self._orders: Mapping[str, Mapping[str, Orders]] = {}
+        self._orders_inputs: object = None
         self.records: dict[str, ServiceRecord] = {}
         self.lost: set[Pair] = set()
         context.directory.restore("serving", self._restore)
@@ -63,7 +61,7 @@ class EdgeHolds:
     def configure(self, plan: Plan) -> None:
         automatic = self._plan.services.keys() - self.records.keys() if self._plan else ()
         self._plan = plan
-        self._settled, self._orders = {}, (None, {})
+        self._settled, self._orders_inputs = {}, None
         self._services = manual_services(plan.services.values())
         self.records = {
             service.name: self.records.get(service.name)
@@ -94,7 +92,7 @@ class EdgeHolds:
         pairs = [(one.name, region) for one in self._services for region in one.region_names]
         self.lost = {pair for pair in pairs if is_lost(status.of(*pair))}
         losses = self._losses.collect(self.lost, status, pools, now)
-        unknown = self._losses.unknown({region for _, region in pairs}, now)
+        unreached = self._losses.never_reached({region for _, region in pairs}, now)
         orders = self._read_orders() if pairs else {}
         holds: dict[str, dict[str, NewHold]] = {}  # by region and service
         for service in self._services:
@@ -104,7 +102,7 @@ class EdgeHolds:
                 [status.of(name, one) for one in regions],
                 held,
                 orders[name],
-                unknown,
+                unreached,
                 is_isolated,
             )
             if self._settled.get(name) == inputs:
@@ -113,7 +111,7 @@ class EdgeHolds:
                 status=status,
                 orders=orders[name],
                 losses={one: losses[name, one] for one in regions if (name, one) in losses},
-                unknown=unknown,
+                never_reached=unreached,
                 kept_elsewhere=[one for one in regions if service_key(name, one) in kept_elsewhere],
                 hears_edge=hears_edge,
                 is_isolated=is_isolated,
@@ -137,9 +135,10 @@ class EdgeHolds:
         ending = [
             (one.is_active(now_ms), one.is_active(now_ms + EXPIRY_LEAD_MS)) for one in entries
         ]
-        if self._orders[0] != (entries, ending):
-            self._orders = (entries, ending), read_orders(self._services, entries, now_ms)
-        return self._orders[1]
+        if self._orders_inputs != (entries, ending):
+            self._orders_inputs = entries, ending
+            self._orders = read_orders(self._services, entries, now_ms)
+        return self._orders
 
     def _targets(
         self,

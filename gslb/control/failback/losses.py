@@ -133,7 +133,7 @@ class Losses:
         was_outvoted = probes.tracker.state is State.DOWN and now - probes.tracker.since > FRESH_S
         return now if was_outvoted else probes.last.failing_since or now
 
-    def unknown(self, regions: Iterable[str], now: float) -> set[str]:
+    def never_reached(self, regions: Iterable[str], now: float) -> set[str]:
         """Return the regions that this edge has never reached, and of which it has heard nothing.
 
         It can't tell their loss from a link that isn't open yet (rule 36).

@@ -79,9 +79,11 @@ def unproven_losses(doubts: Mapping[str, Doubt], status: Status) -> Iterator[Pro
         headline = f"Nothing fails over from {target}, because its loss isn't proven"
         details = (
             f"at {{nodes}} it is down, but {doubt.text}",
-            f"if clients can't reach it either, run `gslb drain {target}`",
+            f"if clients can't reach it either, run `gslb drain {target}` on that edge's host",
         )
-        subject = Subject(region=region, aspect=Aspect.START if doubt.is_new else "failover")
+        subject = Subject(
+            region=region, aspect=Aspect.START if doubt.was_never_reached else "failover"
+        )
         yield Problem("mass_failure", subject, headline, details, since=doubt.since)
 
 

@@ -85,13 +85,13 @@ class Doubt(NamedTuple):
 
     text: str
     since: float
-    is_new: bool = False  # this edge has never reached the region
+    was_never_reached: bool = False
 
 
-def never_reached(loss: Loss) -> Doubt:
+def doubt_after_start(loss: Loss) -> Doubt:
     """Return the doubt of rule 36."""
     text = "it hasn't answered since that edge started, so the link may not be open yet"
-    return Doubt(text, loss.since, is_new=True)
+    return Doubt(text, loss.since, was_never_reached=True)
 
 
 def doubt_of(loss: Loss, now: float) -> Doubt | None:

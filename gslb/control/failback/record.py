@@ -8,7 +8,7 @@ before that is published. So the hold is set in the same evaluation that moves t
 
 A region is held only when its clients really go elsewhere, because its data is stale from then on.
 So neither an idle standby is held, nor a region whose clients have nowhere to go. But a standby is
-held if it is lost when its turn comes: otherwise it would take the clients from the next one later.
+held if it is lost when the clients would move to it: it would otherwise take them from the next one.
 
 The holds themselves are overrides, which all nodes share (control/overrides/holds.py). The record's
 *epoch* is the stamp of the newest override that it has seen for the service. It tells an edge that
@@ -23,9 +23,9 @@ from typing import NamedTuple
 
 from gslb.common.lww_map import Stamp
 from gslb.control.failback.failover_delay import FailureTimer
-from gslb.control.failback.proof import SETTLED_S, Doubt, Loss, doubt_of, never_reached
+from gslb.control.failback.proof import SETTLED_S, Doubt, Loss, doubt_after_start, doubt_of
 from gslb.control.failback.stops import NO_EPOCH, Orders, Stop
-from gslb.control.overrides.holds import is_its_turn, is_replaced
+from gslb.control.overrides.holds import is_replaced, would_get_clients
 from gslb.model import RegionStatus, Service, State, Status
 from gslb.steering.standbys import regions_with_clients
 
@@ -112,7 +112,7 @@ class Sighting:
     Attributes:
         status: With the overrides and `held`, but without patience.
         losses: For each region that `is_lost` in that Status.
-        unknown: The regions of which this edge knows only silence since its start (rule 36).
+        never_reached: The regions of which this edge knows only silence since its start (rule 36).
         kept_elsewhere: The lost regions that still have their clients at another edge.
         hears_edge: Whether another edge reports through Redis, so that `kept_elsewhere` is complete.
         is_isolated: This edge reaches no region, so the states are only the last known ones.
@@ -121,7 +121,7 @@ class Sighting:
     status: Status
     orders: Mapping[str, Orders]
     losses: Mapping[str, Loss] = field(default_factory=dict)
-    unknown: Collection[str] = ()
+    never_reached: Collection[str] = ()
     kept_elsewhere: Collection[str] = ()
     hears_edge: bool = False
     is_isolated: bool = False
@@ -138,13 +138,13 @@ def step(
     service: Service, record: ServiceRecord, seen: Sighting, now: float
 ) -> tuple[ServiceRecord, list[NewHold]]:
     """Return the next record, and the holds that the caller must set before the clients move."""
-    turn = _Turn(service, record if record.is_current else _caught_up(service, record, seen), seen)
-    turn.follow_overrides()
-    turn.time_failures(now)
-    turn.decide_losses(now)
-    turn.hand_over(now)
-    regions = {name: one for name, one in turn.regions.items() if one != _IDLE}
-    return ServiceRecord(regions, _epoch(seen), True, turn.unserved_at), turn.holds
+    work = _Step(service, record if record.is_current else _caught_up(service, record, seen), seen)
+    work.follow_overrides()
+    work.time_failures(now)
+    work.decide_losses(now)
+    work.hand_over(now)
+    regions = {name: one for name, one in work.regions.items() if one != _IDLE}
+    return ServiceRecord(regions, _epoch(seen), True, work.unserved_at), work.holds
 
 
 def _epoch(seen: Sighting) -> Stamp:
@@ -159,7 +159,7 @@ def _caught_up(service: Service, record: ServiceRecord, seen: Sighting) -> Servi
     """
     if record.epoch == _epoch(seen):
         return record
-    usual = _usual(service, seen.status, seen.status.held.get(service.name, ()))
+    usual = _regions_until_next_hold(service, seen.status, seen.status.held.get(service.name, ()))
     if seen.hears_edge and (saved := record.epoch):
         # An operator may have ended the hold of a region that is still lost. The other edges know.
         usual = [one for one in usual if one not in seen.losses or seen.orders[one].epoch <= saved]
@@ -188,13 +188,13 @@ def _takers(
     return regions_with_clients(service, regions, status)
 
 
-def _usual(service: Service, status: Status, held: Collection[str]) -> list[str]:
+def _regions_until_next_hold(service: Service, status: Status, held: Collection[str]) -> list[str]:
     """Return the regions that get the clients as long as no further one is held."""
     manual = list(filter(service.has_manual_failback_in, service.region_names))
     return _takers(service, status, held, kept=manual)
 
 
-class _Turn:
+class _Step:
     """The intermediate results of one `step`, whose four parts run in the order of these methods."""
 
     def __init__(self, service: Service, record: ServiceRecord, seen: Sighting) -> None:
@@ -228,7 +228,7 @@ class _Turn:
 
     def _stage_while_stopped(self, name: str, before: Stage, stop: Stop) -> Stage:
         arguments = self._service, name, self._held, self._seen.status
-        if not is_its_turn(*arguments):
+        if not would_get_clients(*arguments):
             return Stage.IDLE
         if stop is Stop.LEASE:
             return Stage.VACATED
@@ -257,15 +257,15 @@ class _Turn:
         loss = self._seen.losses.get(name)
         if loss is None or not (loss.is_disputed or name in self._seen.kept_elsewhere):
             return False
-        return name in _usual(self._service, self._seen.status, self._held)
+        return name in _regions_until_next_hold(self._service, self._seen.status, self._held)
 
     def _timed(
         self, name: str, before: RegionRecord, loss: Loss | None, now: float
     ) -> RegionRecord:
-        is_unknown = name in self._seen.unknown
+        is_unknown = name in self._seen.never_reached
         was_seen_lost = before.was_seen_lost if is_unknown else loss is not None
         if loss is not None and not was_seen_lost:
-            return RegionRecord(Stage.NEVER_REACHED, doubt=never_reached(loss))
+            return RegionRecord(Stage.NEVER_REACHED, doubt=doubt_after_start(loss))
         states = {one: self._state(one) for one in self.regions}
         delay_s = self._service.failover_delay_s
         if states[name] is State.DRAINING:

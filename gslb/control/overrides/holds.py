@@ -109,8 +109,8 @@ def manual_services(services: Iterable[Service]) -> list[Service]:
     return [one for one in services if has_manual_failback(one) and not one.home]
 
 
-def is_its_turn(service: Service, region: str, held: Collection[str], status: Status) -> bool:
-    """Whether a region would get clients if it were up, and had no override."""
+def would_get_clients(service: Service, region: str, held: Collection[str], status: Status) -> bool:
+    """Whether a region would get clients if it were up, and had no override, not even a weight."""
     regions = [one for one in service.regions if one.name == region or one.name not in held]
     states = {one.name: state for one in regions if (state := status.of(service.name, one.name))}
     released = Status(regions=states | {region: RegionStatus(State.UP)})
@@ -121,7 +121,9 @@ def is_replaced(service: Service, region: str, held: Collection[str], status: St
     """Whether other regions serve the clients that an override keeps from this one."""
     regions = [one for one in service.regions if one.name not in held]
     takers = regions_with_clients(service, regions, status)
-    return bool(takers) and region not in takers and is_its_turn(service, region, held, status)
+    return (
+        bool(takers) and region not in takers and would_get_clients(service, region, held, status)
+    )
 
 
 def stopped_by(

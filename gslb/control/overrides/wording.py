@@ -18,7 +18,7 @@ NEGLIGIBLE_SHARE = 0.005  # it would be rounded to 0 %
 
 
 def in_words(
-    preview: OverridePreview, request: OverrideRequest, at_expiry: Sequence[Effect] = ()
+    preview: OverridePreview, request: OverrideRequest, at_expiry: Sequence[Effect]
 ) -> OverridePreview:
     """Add the sentences and the command to the figures of a preview."""
     by_gain = sorted(preview.regions, key=lambda region: region.share - region.share_after)

@@ -474,7 +474,7 @@ def _summary(
     if doubt and not selected[0].forced:
         return (
             f"{text}, because its loss isn't proven: {doubt}. "
-            f"If the region is lost, run `gslb drain {name}`."
+            f"If the region is lost, run `gslb drain {name}` on this edge's host."
         )
     has_all_clients = selected[0].traffic_weight.passive_health.value >= 1.0
     if (other := _forwarded_to(steering, selected[0], regions, inputs.pool_reports)) is not None:

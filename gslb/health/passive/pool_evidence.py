@@ -52,13 +52,13 @@ class PoolEvidence:
     history: OutcomeHistory = field(default_factory=OutcomeHistory)
 
     @property
-    def witnesses_min(self) -> int:
+    def agreeing_networks_min(self) -> int:
         """How many networks must have bad requests before these count against a region."""
         return min(NETWORKS_MIN, self.rule.min_networks)
 
     @property
     def tried_networks_min(self) -> int:
-        return min(TRIED_NETWORKS_MIN, self.witnesses_min)
+        return min(TRIED_NETWORKS_MIN, self.agreeing_networks_min)
 
     @property
     def is_dns_only(self) -> bool:
@@ -93,7 +93,7 @@ def has_recovered(fault: Score, evidence: PoolEvidence, there: Score) -> bool:
         last = evidence.here.votes(math.inf, -math.inf, votes)
         latest = Score.of(vote for vote in last if vote.was_served or vote.failed)
         good_networks = latest.networks - latest.bad_networks
-        if latest.requests >= enough and good_networks >= evidence.witnesses_min:
+        if latest.requests >= enough and good_networks >= evidence.agreeing_networks_min:
             return latest.bad < OVER_PART * fault.bad and latest.failed <= there.failed
     return False
 

@@ -185,7 +185,9 @@ class Moving:
         votes = (one.votes(now, self.began_at, PRECISE_VOTES) for one in evidence.moved.values())
         there = Score.of(chain.from_iterable(votes)).failures
         # This takes the same evidence as the start of a trial, so it is as hard to forge.
-        fails_there = is_worse_than_expected(there, Score(), START_SIGMAS, evidence.witnesses_min)
+        fails_there = is_worse_than_expected(
+            there, Score(), START_SIGMAS, evidence.agreeing_networks_min
+        )
         # The more clients have returned, the fewer fail there. So a fast return that has begun
         # continues without that evidence.
         is_urgent = fails_there or self.returns_fast
@@ -446,7 +448,7 @@ class SpilloverController:
             if isinstance(self._state, Moving) and name in evidence.moved:
                 since = max(self._state.began_at, now - DESTINATION_S)
                 moved = evidence.moved[name].score(now, since, votes)
-                scores.append(widespread_part(moved, moved, evidence.witnesses_min))
+                scores.append(widespread_part(moved, moved, evidence.agreeing_networks_min))
             if now < other.paused_until:
                 scores.append(other.known)
             expected[name] = worst(*scores)
@@ -480,14 +482,14 @@ class SpilloverController:
     def _bad_networks_min(self, evidence: PoolEvidence, score: Score, now: float) -> float:
         """Return how many networks must have bad requests for a score of this pool to count."""
         if not isinstance(self._state, Moving):
-            return evidence.witnesses_min if self.is_outage else evidence.rule.min_networks
+            return evidence.agreeing_networks_min if self.is_outage else evidence.rule.min_networks
         # Late in a move, only a few networks are left here. Bad requests in half of them are enough, or the
         # last networks could never leave. A single network is enough if nearly all requests fail.
         if self.is_outage and score.bad_networks < LAST_NETWORKS_MIN:
             since_start = evidence.here.score(now, self._state.began_at, PRECISE_VOTES)
             if since_start.failed >= TOTAL_ERROR_RATE:
                 return 1
-        return min(evidence.witnesses_min, max(LAST_NETWORKS_MIN, score.networks / 2))
+        return min(evidence.agreeing_networks_min, max(LAST_NETWORKS_MIN, score.networks / 2))
 
     # Reasons
 
@@ -740,7 +742,7 @@ class SpilloverController:
             there = expected[name]
             window = evidence.moved.get(name, SampleWindow())
             moved = window.score(now, max(other.cut_at, now - DESTINATION_S), PRECISE_VOTES)
-            adds_failures = moved.failed_networks >= evidence.witnesses_min and fails_more(
+            adds_failures = moved.failed_networks >= evidence.agreeing_networks_min and fails_more(
                 moved, evidence.here.score(now, enough=PRECISE_VOTES)
             )
             # However slow a destination is, it keeps the clients whose requests would fail everywhere else.

@@ -56,7 +56,7 @@ class Trying:
         # A trial tends to start when the score happens to be high, which would flatter any
         # destination. So compare with the votes since the fault began.
         since_fault = evidence.against_us(evidence.here.score(now, self.worse_since, PRECISE_VOTES))
-        if since_fault.bad_networks >= evidence.witnesses_min:
+        if since_fault.bad_networks >= evidence.agreeing_networks_min:
             self.before = since_fault
 
     def reached(self, evidence: PoolEvidence) -> set[str]:
@@ -115,8 +115,10 @@ class Trying:
         if is_better or (has_settled and exceeds(before.failures, moved.failures, sigmas)):
             other.known = Score()  # an earlier trial is refuted
             return True
-        if is_overdue or (was_reached and gains_nothing(moved, before, evidence.witnesses_min)):
-            known = worst(before, widespread_part(moved, moved, evidence.witnesses_min))
+        if is_overdue or (
+            was_reached and gains_nothing(moved, before, evidence.agreeing_networks_min)
+        ):
+            known = worst(before, widespread_part(moved, moved, evidence.agreeing_networks_min))
             other.pause(known, moved if was_reached else None, now)
             other.weight = 0.0
         return False
@@ -131,7 +133,7 @@ def _without_scanners(votes: list[Vote], evidence: PoolEvidence) -> list[Vote]:
     failing = {vote.network for vote in votes if vote.failed}
     failing -= {vote.network for vote in votes if vote.requests > vote.bad}
     others = [vote for vote in votes if vote.network not in failing]
-    are_few = len(failing) < (NETWORKS_MIN if others else evidence.witnesses_min)
+    are_few = len(failing) < (NETWORKS_MIN if others else evidence.agreeing_networks_min)
     return others if are_few else votes
 
 

@@ -64,7 +64,7 @@ class OwnedAddress(NamedTuple):
     address: str
 
 
-class _Witness(NamedTuple):
+class _Corroborator(NamedTuple):
     vantage: str
     region: str
     family: int
@@ -140,8 +140,8 @@ class AddressHealth:
             and len(self.sets[key.owner].all) > 1
         ]
 
-        witnesses = self._witnesses() if doubted else set()
-        failing = (key for key in doubted if self._fails_from_outside(key, witnesses))
+        corroborators = self._corroborators() if doubted else set()
+        failing = (key for key in doubted if self._fails_from_outside(key, corroborators))
         self._outside_failures.update(failing, now)
         statuses = {key: self._decide(key, now) for key in doubted}
         self.faults = {
@@ -239,26 +239,28 @@ class AddressHealth:
             down <= {region, *others} for region, others in self.regions.shared_hosts.items()
         )
 
-    def _witnesses(self) -> set[_Witness]:
+    def _corroborators(self) -> set[_Corroborator]:
         """Return who sees which region up in which family, from outside its host."""
         return {
-            _Witness(vantage, self.sets[key.owner].region, family_of(key.address))
+            _Corroborator(vantage, self.sets[key.owner].region, family_of(key.address))
             for key, votes in self.votes.items()
             for vantage, vote in votes.items()
             if vote.state is AddressState.UP and vantage not in self.on_its_host(key)
         }
 
-    def _fails_from_outside(self, key: OwnedAddress, witnesses: Iterable[_Witness]) -> bool:
-        """Apply `fails_from_outside`, with the witnesses that reach another region in this family.
+    def _fails_from_outside(
+        self, key: OwnedAddress, corroborators: Iterable[_Corroborator]
+    ) -> bool:
+        """Apply `fails_from_outside`, with the corroborators that reach another region in this family.
 
         This lets UNCONFIRMED votes count. With only two regions, an observer may have no second
         address with which to confirm a failure itself.
         """
         of_its_family = (
-            witness.vantage
-            for witness in witnesses
-            if witness.region != self.sets[key.owner].region
-            and witness.family == family_of(key.address)
+            corroborator.vantage
+            for corroborator in corroborators
+            if corroborator.region != self.sets[key.owner].region
+            and corroborator.family == family_of(key.address)
         )
         views = _states(self.votes[key], with_unconfirmed=True)
         return fails_from_outside(views, self.on_its_host(key), of_its_family)

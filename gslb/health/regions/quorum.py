@@ -112,22 +112,22 @@ def is_up_only_on_its_host(views: Mapping[str, State], on_its_host: Collection[s
 
 
 def fails_from_outside(
-    views: Mapping[str, State], on_its_host: Collection[str], witnesses: Iterable[str]
+    views: Mapping[str, State], on_its_host: Collection[str], corroborators: Iterable[str]
 ) -> bool:
     """Return whether all other hosts see a target down, and this isn't their own fault.
 
-    They are believed if the target's own host sees it down, too. Otherwise it takes a witness that
-    doesn't see the target down. The `witnesses` are the vantages that see another region up, from
+    They are believed if the target's own host sees it down, too. Otherwise it takes a corroborator that
+    doesn't see the target down. The `corroborators` are the vantages that see another region up, from
     outside that region's host.
 
     For example, hosts A and B each run an edge and a region, and B sees A's region down. If A's
-    edge still reaches B's region, it is a witness: the link works, so something blocks A's region.
-    If the link has failed, there is no witness, and neither host overrules the other.
+    edge still reaches B's region, it is a corroborator: the link works, so something blocks A's region.
+    If the link has failed, there is no corroborator, and neither host overrules the other.
     """
     if {state for vantage, state in views.items() if vantage not in on_its_host} != {State.DOWN}:
         return False
     is_down_inside = any(views.get(vantage) is State.DOWN for vantage in on_its_host)
-    return is_down_inside or any(views.get(vantage) is not State.DOWN for vantage in witnesses)
+    return is_down_inside or any(views.get(vantage) is not State.DOWN for vantage in corroborators)
 
 
 class OutsideFailures[Target]:

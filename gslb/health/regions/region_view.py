@@ -408,7 +408,7 @@ class RegionHealth:
 
                 - Only `has_servers` counts in their self-reports. Otherwise the drain would come back
                   as their health, hide a loss of servers, and outlast `gslb undrain`.
-                - Reaching one of them makes no witness against another region (`_update_blocked`),
+                - Reaching one of them makes no corroborator against another region (`_update_blocked`),
                   because the clients of that region would have nowhere to go.
                 - They lose their `uptimes`, so that `when_all_down: last_good` doesn't choose them.
         """
@@ -537,7 +537,7 @@ class RegionHealth:
     ) -> None:
         """Find the regions that only their own host sees up, as behind a wrong firewall rule.
 
-        Such a region goes down only if there is a *witness*: a vantage that reaches a serving
+        Such a region goes down only if there is a *corroborator*: a vantage that reaches a serving
         region on another host. That shows that the clients have somewhere to go. See
         `fails_from_outside`.
         """
@@ -548,7 +548,7 @@ class RegionHealth:
         }
         # A region that drains or has no servers passes its probes, but takes no clients. So its
         # evaluated state must be up, too.
-        witnesses = {
+        corroborators = {
             vantage
             for vantage, states in vantages.items()
             for name, state in states.items()
@@ -560,7 +560,7 @@ class RegionHealth:
         failing = (
             name
             for name in self.blocked
-            if fails_from_outside(votes_on(name, vantages), self.shared_hosts[name], witnesses)
+            if fails_from_outside(votes_on(name, vantages), self.shared_hosts[name], corroborators)
         )
         # If several hosts accuse each other, the links between them may be at fault.
         self._outside_failures.update(failing if len(self.blocked) == 1 else (), now)

@@ -25,8 +25,9 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.region import RegionFile
 from gslb.errors import NodeError
 from gslb.model import UNIX
+from gslb.model.types import CLUSTER_KEY_VARIABLE
 from gslb.model.units import host_port, split_host_port
-from gslb.runtime.context import CLUSTER_KEY, OPERATOR
+from gslb.runtime.context import OPERATOR
 from gslb.runtime.sockets import open_socket, split
 from gslb.tools.demo import child_process, scaler
 from gslb.tools.demo.ports import wait_until_listening
@@ -259,7 +260,7 @@ class Cluster:
             "PYTHONSAFEPATH": "1",
             scaler.FOLDER: str(self.folder.absolute()),
             scaler.LIFE: str(os.getpid()),
-            CLUSTER_KEY: self.key,
+            CLUSTER_KEY_VARIABLE: self.key,
             OPERATOR: self.operator,
             DEMO_SOCKET: self.buttons_socket if name in self.edges else "",
         }

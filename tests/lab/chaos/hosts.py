@@ -21,7 +21,7 @@ import dns.message
 import dns.query
 
 from gslb.admin import client
-from gslb.runtime.context import CLUSTER_KEY
+from gslb.model.types import CLUSTER_KEY_VARIABLE
 from gslb.tools.demo.clients import NoAnswer, get
 from tests.support.clocks.wrong_clock import clock_environment
 from tests.support.clusters.fork_server import MODULES
@@ -132,7 +132,7 @@ class Hosts:
         self, name: str, host: str, *command: str, environment: Mapping[str, str] | None = None
     ) -> None:
         options = {"stdin": subprocess.DEVNULL, "start_new_session": True}
-        options["env"] = {**os.environ, CLUSTER_KEY: self.key, **(environment or {})}
+        options["env"] = {**os.environ, CLUSTER_KEY_VARIABLE: self.key, **(environment or {})}
         with (self.folder / f"{name}.log").open("ab") as log:
             if command[0] == sys.executable and command[2] in MODULES:
                 network = self.namespace(host)

@@ -20,10 +20,10 @@ def test_the_page_of_a_lost_region_is_one_for_all_its_services():
     status = Status(regions={"eu": RegionStatus(State.DOWN)})
     [problem] = unproven_losses({"www@eu": DOUBT, "api@eu": DOUBT}, status)
     assert DOUBT.text in problem.text
-    assert problem.text.endswith("`gslb drain eu`")
+    assert "`gslb drain eu`" in problem.text
     assert problem.since == DOUBT.since
 
 
 def test_the_page_of_one_service_does_not_advise_to_drain_its_region():
     [problem] = unproven_losses({"www@eu": DOUBT}, Status(regions={"eu": RegionStatus(State.UP)}))
-    assert problem.text.endswith("`gslb drain www@eu`")
+    assert "`gslb drain www@eu`" in problem.text

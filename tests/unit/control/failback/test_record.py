@@ -161,7 +161,7 @@ def test_a_primary_whose_health_is_unknown_keeps_its_clients():
 
 
 def test_a_primary_that_was_never_reached_keeps_its_clients_unless_it_was_seen_to_fail():
-    silence = {"eu": "down", "sighting": {"unknown": {"eu"}}}
+    silence = {"eu": "down", "sighting": {"never_reached": {"eu"}}}
     new, old = Edge(DELAYED), running(DELAYED)
     assert (watch(new, 60, **silence), new.answer()) == ([], ["eu"])
     old.look(eu="down")
