@@ -353,12 +353,12 @@ def _outcome_without(service: Service, family: int, status: Status) -> str | Non
     if all have IPv4. IPv4 counts as missing only if all lack it, since few clients can do without.
     """
     everybody = restriction(service, (), status, for_dns=True)
-    outcome, pool = _serving_pool(service, everybody, status)
+    outcome, pool = _serving_pool(service, family, everybody, status)
     if not service.standby_chains:
         return outcome if outcome != "all_down" and not has_family(pool, family) else None
 
     fenced = (Restriction(group, "", "") for group in fenced_groups(service))
-    pools = {pool, *(_serving_pool(service, group, status)[1] for group in fenced)} - {()}
+    pools = {pool, *(_serving_pool(service, family, group, status)[1] for group in fenced)} - {()}
     lacking = []
     for one_pool, chain in itertools.product(pools, service.standby_chains):
         working = _with_working_family(service, family, one_pool, status)
@@ -373,9 +373,12 @@ def _outcome_without(service: Service, family: int, status: Status) -> str | Non
 
 
 def _serving_pool(
-    service: Service, restricted: Restriction | None, status: Status
+    service: Service, family: int, restricted: Restriction | None, status: Status
 ) -> tuple[str, Ranking]:
-    """Like `_select_pool` for the clients with this restriction, whatever their address family."""
+    """Like `_select_pool` for the clients with this restriction, whatever their address family.
+
+    If only draining regions are left with `family`, these keep their rank, because they still forward.
+    """
     candidates = [
         Candidate(region, (status.of(service.name, region.name) or _NO_EVIDENCE).state)
         for region in map(status.with_addresses, service.regions)
@@ -387,6 +390,12 @@ def _serving_pool(
         lost = {one.region.name for one in candidates if _has_lost(service, one.region, 4, status)}
         candidates = _with_lost_family(service, candidates, lost)
     outcome, pool = _select_pool(service, candidates, status, last_resort)
+    alive = [one for one in candidates if one.state is not State.DOWN]
+    capable = [one for one in alive if one.region.addresses(family)]
+    only_drains = {one.state for one in capable} == {State.DRAINING}
+    if only_drains and outcome == "steered" and not service.is_active_passive:
+        kept = [Candidate(one.region, State.UP) for one in alive if one in pool or one in capable]
+        _, pool = _select_pool(service, kept, status, ())
     if service.standby_chains:
         weighted = (
             one for one in pool if traffic_weight_of(service, one.region.name, status).in_dns

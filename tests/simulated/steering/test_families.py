@@ -1,6 +1,9 @@
 """Services whose regions differ in their address families, through a failover and back."""
 
+import pytest
+
 from tests.simulation.cluster import address, ipv6_address
+from tests.simulation.http_clients import request
 from tests.simulation.trace import NEAREST
 
 
@@ -29,5 +32,16 @@ def test_the_ipv6_address_of_a_standby_is_answered_only_while_it_serves(new_clus
 def test_the_only_region_with_ipv6_leaves_the_answers_when_it_dies(new_cluster):
     cluster = start_with_ipv6_in(new_cluster, "dublin")
     assert answers(cluster) == (["dublin"], ["dublin"])
+    cluster.kill("dublin")
+    cluster.until(lambda: answers(cluster) == (["virginia"], []), 20)
+
+
+@pytest.mark.parametrize("policy", ["nearest", "failover"])
+def test_the_only_region_with_ipv6_keeps_it_in_a_drain_until_it_stops(new_cluster, policy):
+    cluster = start_with_ipv6_in(new_cluster, "dublin", steering=[policy], failback="immediate")
+    assert cluster.gslb("drain", "dublin").exit_code == 0
+    cluster.wait(5)
+    assert answers(cluster) == (["virginia"], ["dublin"])
+    assert request(cluster, "dublin").body.startswith(b"virginia")
     cluster.kill("dublin")
     cluster.until(lambda: answers(cluster) == (["virginia"], []), 20)

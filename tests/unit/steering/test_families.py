@@ -94,7 +94,7 @@ def losing(steered, family, states):
         ("4 46", "ru", "b b"),
         ("46 4", "uu", "a a"),
         ("46 4", "du", "b -"),
-        ("46 4", "ru", "b -"),
+        ("46 4", "dr", "b -"),
         ("46 4 46", "duu", "b -"),
         ("6 46", "uu", "- a"),
         ("6 46", "du", "b b"),
@@ -107,6 +107,28 @@ def test_failover_answers_only_the_families_of_the_region_that_serves(families, 
     assert answers(service(families), status(states)) == expected
 
 
+@pytest.mark.rule(1)
+@pytest.mark.parametrize(
+    ("families", "states", "expected"),
+    [
+        ("46 4", "ru", "b a"),
+        ("46 4", "r?", "b a"),
+        ("46 4 46", "rud", "b a"),
+        ("46 4 46", "rur", "b a"),
+        ("4 46 4", "rru", "c b"),
+        # These would answer a standby.
+        ("4 46", "ur", "a -"),
+        ("4 46", "?r", "a -"),
+        ("46 4 46", "ruu", "b -"),
+        ("46 4 46", "dur", "b -"),
+    ],
+)
+def test_a_region_that_only_drains_keeps_its_family_unless_it_is_a_standby(
+    families, states, expected
+):
+    assert answers(service(families), status(states)) == expected
+
+
 def test_apart_answers_a_standby_but_no_dead_region():
     assert answers(service("4 46", apart=True), status("uu")) == "a b"
     assert answers(service("46 4", apart=True), status("du")) == "b -"
@@ -114,7 +136,7 @@ def test_apart_answers_a_standby_but_no_dead_region():
 
 @pytest.mark.parametrize("policy", [Nearest(), Weighted(), Tiers(), Geo(default=("b",)), Limit()])
 @pytest.mark.parametrize(
-    ("states", "expected"), [("uu", "a"), ("?u", "a"), ("du", "-"), ("ru", "-"), ("dd", "a")]
+    ("states", "expected"), [("uu", "a"), ("?u", "a"), ("du", "-"), ("ru", "a"), ("dd", "a")]
 )
 def test_any_policy_withholds_ipv6_while_only_regions_without_it_serve(policy, states, expected):
     assert answers(service("46 4", policy), status(states)).split()[1] == expected
