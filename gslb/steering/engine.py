@@ -285,6 +285,14 @@ def decide(
     )
 
 
+def is_withheld(service: Service, family: int, status: Status) -> bool:
+    """Return whether all clients get an empty answer, because a primary lacks the family."""
+    if not service.standby_chains:
+        return False
+    decision = decide(service, views(service, ClientNetwork()), Client(0), family, status, 0.0)
+    return decision.outcome == "withheld"
+
+
 def _last_resort(service: Service, restricted: Restriction | None, status: Status) -> Sequence[str]:
     """Return the regions that have been chosen for these clients because none is usable."""
     for_all = status.last_resort.get(service.name, ())

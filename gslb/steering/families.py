@@ -35,6 +35,15 @@ def with_standbys(service: Service, *, apart: bool) -> Service:
     return replace(service, standby_chains=tuple(chains.values()))
 
 
+def with_placeholder_addresses(service: Service) -> Service:
+    """Give a placeholder to each region whose addresses are known only at run time."""
+    regions = (
+        replace(one, ipv4=("192.0.2.1",)) if one.names and not one.ipv4 else one
+        for one in service.regions
+    )
+    return replace(service, regions=tuple(regions))
+
+
 def has_only_standby_chains(service: Service) -> bool:
     """Return whether no client at all gets another region because its own lacks a family."""
     chains = service.chain, *service.chains_by_location.values()

@@ -40,10 +40,10 @@ from gslb.edge.dns.zones import Zones
 from gslb.health.check import CheckRule
 from gslb.health.checks.exec import ExecCheck
 from gslb.health.checks.http import HttpCheck
-from gslb.model import Plan, Policy, Service
+from gslb.model import Plan, Policy, Service, Status
 from gslb.steering.distance import distance_km
-from gslb.steering.engine import ADDRESSES_MAX
-from gslb.steering.families import has_only_standby_chains
+from gslb.steering.engine import ADDRESSES_MAX, is_withheld
+from gslb.steering.families import has_only_standby_chains, with_placeholder_addresses
 from gslb.steering.geo.centroids import centroid, radius_km
 from gslb.steering.policies.asn import Asn
 from gslb.steering.policies.cidr import Cidr
@@ -217,10 +217,19 @@ def _note_missing_geo(config: Config) -> Iterator[Remark]:
 
 
 def _note_missing_families(config: Config, plan: Plan) -> Iterator[Remark]:
-    """Note services whose clients get a distant region if the near one lacks their IP version."""
+    """Note services whose clients get a distant region, or none, if one lacks their IP version."""
     affected: dict[tuple[int, tuple[str, ...]], list[str]] = {}
     for name, service in plan.services.items():
-        if name not in config.services or service.ipv4_only or has_only_standby_chains(service):
+        if name not in config.services or service.ipv4_only:
+            continue
+        if service.without(4) and is_withheld(with_placeholder_addresses(service), 4, Status()):
+            apart = ", or write `families: apart` to send them to a standby"
+            yield Remark(
+                name,
+                "IPv4 clients get no address while the primary serves, because it has only IPv6. "
+                f"Give it an IPv4 address{'' if service.is_active_passive else apart}",
+            )
+        if has_only_standby_chains(service):
             continue
         for family in (4, 6):
             if lacking := service.without(family):

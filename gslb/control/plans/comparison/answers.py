@@ -7,7 +7,7 @@ is the same on every node.
 
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from ipaddress import ip_address
 from itertools import count, islice
 
@@ -20,7 +20,6 @@ from gslb.model import (
     ClientNetwork,
     Leadership,
     Plan,
-    Region,
     RegionStatus,
     Service,
     State,
@@ -28,7 +27,8 @@ from gslb.model import (
     service_key,
 )
 from gslb.model.answer_sample import AnswersResponse
-from gslb.steering.engine import decide, views
+from gslb.steering.engine import decide, is_withheld, views
+from gslb.steering.families import with_placeholder_addresses
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import client_unit, unit_address
 from gslb.steering.restrictions import follows_leader
@@ -248,9 +248,9 @@ def regions_of(
         networks: The network of each client, as `locate` returns it.
         status: The Status to steer by.
     """
-    service = replace(service, regions=tuple(map(_with_placeholder_address, service.regions)))
+    service = with_placeholder_addresses(service)
     has_ipv4 = any(region.ipv4 for region in service.regions)
-    family: int | None = 4 if has_ipv4 and not _is_withheld(service, 4, status) else 6
+    family: int | None = 4 if has_ipv4 and not is_withheld(service, 4, status) else 6
     if any(region.is_redirect_only for region in service.regions):
         family = None  # as at the front door
     by_network = {network: views(service, network) for network in networks}
@@ -271,29 +271,16 @@ def regions_of(
     return tuple(client_regions)
 
 
-def _is_withheld(service: Service, family: int, status: Status) -> bool:
-    """Return whether all clients get an empty answer, because a primary lacks the family."""
-    if not service.standby_chains:
-        return False
-    decision = decide(service, views(service, ClientNetwork()), Client(0), family, status, 0.0)
-    return decision.outcome == "withheld"
-
-
 def address_types(service: Service) -> frozenset[int]:
     """Return which of A and AAAA a service is known to answer while no region has failed."""
     if service.standby_chains:
-        service = replace(service, regions=tuple(map(_with_placeholder_address, service.regions)))
+        service = with_placeholder_addresses(service)
     has_ipv6 = service.has(6) and any(region.ipv6 for region in service.regions)
     return frozenset(
         kind
         for kind, family, is_configured in ((A, 4, service.has(4)), (AAAA, 6, has_ipv6))
-        if is_configured and not _is_withheld(service, family, Status())
+        if is_configured and not is_withheld(service, family, Status())
     )
-
-
-def _with_placeholder_address(region: Region) -> Region:
-    """Give a region a placeholder address if its addresses are known only at run time."""
-    return replace(region, ipv4=("192.0.2.1",)) if region.names and not region.ipv4 else region
 
 
 def _record_types_by_name(plan: Plan, zones: Zones, skipped_zones: AbstractSet[str]) -> Names:

@@ -156,6 +156,18 @@ def test_failover_keeps_the_families_with_the_primary_unless_they_are_apart(tmp_
     assert len(serials) == 2, "secondaries and the signer must notice the setting"
 
 
+@pytest.mark.parametrize(
+    ("primary", "keys", "is_noted"),
+    [("west", (), True), ("west", ("families: apart",), False), ("east", (), False)],
+)
+def test_a_primary_without_ipv4_is_noted(tmp_path, primary, keys, is_noted):
+    own = 'addresses: {west: ["2001:db8:1::20"], east: [198.51.100.20, "2001:db8:2::20"]}'
+    settings = "\n    ".join((f"[{{failover: {{order: [{primary}]}}}}]", own, *keys))
+    config = loaded(tmp_path, {"gslb.yaml": CLUSTER.replace("[nearest]", settings)})
+    found = [note for note in notes(config) if "IPv4 clients get no address" in note]
+    assert ["`families: apart`" in note for note in found] == [True] * is_noted
+
+
 # Wildcards
 
 APPS = '  "*.apps.example.com":\n    regions: [west, east]\n'
