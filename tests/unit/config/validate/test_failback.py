@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.config.config_files import EAST, changed, tolerated
+from tests.support.config.config_files import EAST, WEST, changed, tolerated
 
 FAILOVER = "steering: [failover]"
 
@@ -20,13 +20,34 @@ def test_failover_without_a_choice_of_failback(tmp_path):
 
 
 @pytest.mark.parametrize("choice", ["immediate", "after 10m", "manual"])
-def test_any_choice_of_the_service_or_a_region_will_do(tmp_path, choice):
+def test_any_choice_of_the_service_or_its_primary_will_do(tmp_path, choice):
     line, service = f"failback: {choice}", (FAILOVER, "families: ipv4")
     for files in (
         {"gslb.yaml": cluster(*service, line)},
-        {"gslb.yaml": cluster(*service), "east.yaml": EAST + line},
+        {"gslb.yaml": cluster(*service), "west.yaml": WEST + line},
     ):
         assert not any(one.path.endswith("steering") for one in tolerated(tmp_path, files))
+
+
+@pytest.mark.parametrize("choice", ["after 5m", "manual"])
+@pytest.mark.parametrize(("primary", "standby"), [("west", "east"), ("east", "west")])
+def test_the_choice_of_a_standby_says_nothing_about_the_primary(tmp_path, choice, primary, standby):
+    def errors(region):
+        main = cluster(f"steering: [{{failover: {{order: [{primary}]}}}}]", "families: ipv4")
+        texts = {"gslb.yaml": main, "west.yaml": WEST, "east.yaml": EAST}
+        texts[f"{region}.yaml"] += f"failback: {choice}"
+        return [one for one in tolerated(tmp_path, texts) if one.path.endswith("steering")]
+
+    [error] = errors(standby)
+    assert f"return to {primary} " in error.message
+    assert errors(primary) == []
+
+
+def test_failover_for_the_clients_of_one_location(tmp_path):
+    keys = "steering: [nearest]", "by_location: {countries: {DE: [failover]}}"
+    [error] = tolerated(tmp_path, {"gslb.yaml": cluster(*keys)})
+    assert error.path.endswith("by_location")
+    assert tolerated(tmp_path, {"gslb.yaml": cluster(*keys, "failback: immediate")}) == []
 
 
 def test_a_single_region_has_no_standby(tmp_path):
