@@ -51,6 +51,11 @@ class HostGuard(NamedTuple):
     label: str = ALL_PATHS
     tcp_listener: Listener | None = None
 
+    @property
+    def path(self) -> str:
+        """The paths that it covers, as they are written."""
+        return self.route.path_label if self.route else ALL_PATHS
+
     @classmethod
     def of(cls, table: RouteTable, site: Website, route: Route) -> HostGuard:
         """If the site's catch-all route demands as much, this is just the guard of the whole site."""
@@ -250,35 +255,37 @@ def _bare_ways(table: RouteTable) -> Iterator[Way]:
     for site in table.sites if table.has_guards else ():
         for rule in table.routes_around(site):
             bare = rule.path.removesuffix("/*")
-            if bare in ("", rule.path) or "*" in bare or not rule.is_guard:
+            if bare in ("", rule.path) or bare.endswith("*") or not rule.is_guard:
                 continue
             if depends_on_fields(rule) or rule.client:  # other requests pass that one anyway
                 continue
             for listener in table.listeners:
-                if way := _bare_way(table, site, rule, Sample(site.host, listener, bare)):
+                if way := _bare_way(table, site, rule, bare, listener):
                     yield way
 
 
-def _bare_way(table: RouteTable, site: Website, rule: Route, start: Sample) -> Way | None:
-    if rule.listener not in ("", start.listener.name):
+def _bare_way(
+    table: RouteTable, site: Website, rule: Route, bare: str, listener: Listener
+) -> Way | None:
+    if rule.listener not in ("", listener.name):
         return None
-    sample = find_sample(start, [Paths.written(start.path)], [rule])
+    sample = find_sample(Sample(site.host, listener), [Paths.written(bare)], [rule])
     if sample is None:
         return None
     outcome = table.outcome_of(sample)
     route = outcome.route
-    if route is None or not outcome.server_path or route.path == start.path or route.conditions:
+    if route is None or not outcome.server_path or route.path == bare or route.conditions:
         return None
     if rule.path in table.section(route).may_bypass:
         return None
-    folder = server_path(rule if rule.pools else route, f"{start.path}/")
+    folder = server_path(rule if rule.pools else route, f"{sample.path}/")
     if folder.rstrip("/") != outcome.server_path.rstrip("/") or not table.share_servers(
         route, rule
     ):
         return None
     guard = HostGuard.of(table, site, rule)
     if guard.label != ALL_PATHS:
-        guard = guard._replace(label=start.path)
+        guard = guard._replace(label=bare)
     return Way(
         "bare",
         table,

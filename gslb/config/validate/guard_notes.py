@@ -96,7 +96,7 @@ def _note_deny_lists(config: Config, tables: Mapping[str, RouteTable]) -> Iterat
             if way.lifted == {"deny"}:
                 guard, region = way.guard, way.table.region.name
                 is_bare = way.kind == "bare"
-                paths = f"{way.sample.path}/*" if is_bare else guard.label
+                paths = guard.path if is_bare else guard.label
                 owner = f"{guard.host} {paths}".lstrip() if guard.route else "the balancer"
                 if way.kind == "region":
                     owner += f" in {guard.table.region.name}"

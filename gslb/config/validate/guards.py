@@ -150,14 +150,14 @@ def _remedy(ways: Sequence[Way]) -> tuple[str, bool]:
 
     labels = list(dict.fromkeys(one.guard.label for one in ways))
     paths = some_names(labels)
-    bare = list(dict.fromkeys(one.sample.path for one in ways))
+    bare = list(dict.fromkeys(one.guard.path.removesuffix("/*") for one in ways))
     closing = {
         "order": f"put the guard of {paths} before this route, or give this one the same guard",
         "listener": f"let an earlier route respond with 403 for {paths} at this listener",
         "client": f"remove `client` from the guard of {paths}, and list its networks in `allow`",
         "bare": (
-            f"many servers answer {bare[0]} like {bare[0]}/, so add {some_names(bare)} to the "
-            f"`path` of {'that guard' if len(bare) == 1 else 'their guards'}"
+            f"many servers answer {way.sample.path} like {way.sample.path}/, so add "
+            f"{some_names(bare)} to the `path` of {'that guard' if len(bare) == 1 else 'their guards'}"
         ),
         "limit": f"put this route after the limited one, or give it `limits: {json.dumps(labels)}`",
         "host": f"give {paths} the same guard for this host, or respond with 403 there",

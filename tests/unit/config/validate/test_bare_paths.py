@@ -55,6 +55,19 @@ def test_an_open_path_above_a_guarded_prefix(guard, rest, keys):
     assert errors_of(files(only(guard, rest | OPEN, **keys))) == []
 
 
+@pytest.mark.parametrize("bare", ["/*/admin", "/**/admin"])
+def test_an_open_path_above_a_guarded_glob(bare):
+    guard = to(path=f"{bare}/*") | OFFICE
+    [error] = errors_of(files(site(guard)))
+    assert "/admin reaches" in error.message
+    assert f"add {bare} to the `path` of" in error.remedy
+    assert f'`may_bypass: ["{bare}"]`' in error.remedy
+
+    assert errors_of(files(site(to(path=[bare, f"{bare}/*"]) | OFFICE))) == []
+    assert errors_of(files(only(guard, to() | {"may_bypass": [bare]}))) == []
+    assert errors_of(files(site(guard, to(path=bare)))) == []
+
+
 def test_the_paths_count_as_the_servers_get_them():
     rest = prefixed(to(), "/app/")
     [error] = errors_of(files(only(prefixed(PREFIX, "/app/admin/"), rest)))
@@ -73,6 +86,7 @@ def test_a_guard_for_all_hosts_is_compared_with_the_route_of_one():
         site(PREFIX, to(path="/admin")),
         site(PREFIX, {"match": {"path": "/admin"}, "redirect": {"to": "/admin/"}}),
         site(PREFIX | {"pool": "other"}),
+        site(to(path=["/admin/", "/admin/*"]) | OFFICE),  # /admin is a spelling of /admin/
         site(BELOW, **PASSWORD),
         site(BELOW | ABUSERS),
         site(responding(path="/search/*", headers=BETA)),
