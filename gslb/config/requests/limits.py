@@ -7,7 +7,8 @@ is a route that names a part of the limited paths, such as `/api/health` before 
 from collections.abc import Iterator
 
 from gslb.config.requests.outcome import Demands
-from gslb.config.requests.table import RouteTable, Website
+from gslb.config.requests.paths import Paths
+from gslb.config.requests.table import RouteTable, Website, has_methods
 from gslb.config.requests.ways_around import HostGuard, Way, taken_requests
 from gslb.model import Route
 
@@ -28,6 +29,23 @@ def ways_around_limits(table: RouteTable) -> Iterator[Way]:
             if _is_missed(table, site, route, limited, name):
                 guard = HostGuard(table, site.host, limited, name)
                 yield Way("limit", table, sample, route, guard, set(), route.pools[0])
+
+
+def lies_within(way: Way, paths: Paths) -> bool:
+    """Return whether the limited route matches all that the route of a way takes for some paths.
+
+    If so, that route would be unreachable after it. If not, the limit would hit other requests there.
+    """
+    route, limited = way.route, way.guard.route
+    assert route is not None
+    assert limited is not None
+    if limited.conditions or (limited.hosts and not route.hosts):
+        return False
+    return has_methods(limited, route.methods) and _has_paths(way.table, limited, paths)
+
+
+def _has_paths(table: RouteTable, route: Route, paths: Paths) -> bool:
+    return any(one.includes(paths) for one in table.written_paths(route))
 
 
 def _is_missed(table: RouteTable, site: Website, route: Route, limited: Route, name: str) -> bool:

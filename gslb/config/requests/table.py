@@ -18,6 +18,7 @@ from gslb.config.requests.path_index import PathIndex
 from gslb.config.requests.paths import Paths
 from gslb.config.requests.samples import Sample, find_sample
 from gslb.config.schema.config import Config
+from gslb.config.schema.match import Regex
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.region import BalancerSection
 from gslb.config.schema.routes import RouteSection, access_rule
@@ -132,6 +133,13 @@ class RouteTable:
     def section(self, route: Route) -> RouteSection:
         """Return a route as it is written, with the settings of its service."""
         return self._sections[self.position(route)]
+
+    def written_paths(self, route: Route) -> list[Paths]:
+        """Return the paths of a route, and the others of its `path` list."""
+        return [
+            Paths.matching(one.text) if isinstance(one, Regex) else Paths.of(Route(path=one))
+            for one in self.section(route).match.path_patterns
+        ]
 
     def servers(self, pools: Iterable[str]) -> set[Hashable]:
         """Return what identifies the servers of those of some pools that the region has."""
@@ -265,7 +273,7 @@ class RouteTable:
         sample = find_sample(start, [Paths.of(like)], [like])
         for route in self.router.matching(sample.request(), sample.path) if sample else ():
             is_implied = all(one.follows_from(like.conditions) for one in route.conditions)
-            if _has_methods(route, like.methods) and is_implied:
+            if has_methods(route, like.methods) and is_implied:
                 yield route
             if route.takes_any:
                 return
@@ -320,6 +328,6 @@ def server_path(route: Route, path: str) -> str:
     return ""
 
 
-def _has_methods(route: Route, methods: Sequence[str]) -> bool:
+def has_methods(route: Route, methods: Sequence[str]) -> bool:
     """Return whether a route matches all of some methods, of which none stands for any."""
     return not route.methods or (bool(methods) and set(methods) <= set(route.methods))

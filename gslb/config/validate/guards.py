@@ -13,8 +13,10 @@ from typing import Literal, NamedTuple
 from gslb.common.text import some_names
 from gslb.config.files.source import Source, all_route_lists
 from gslb.config.files.yaml_reader import Document
+from gslb.config.requests.limits import lies_within
 from gslb.config.requests.outcome import Demands, Kind
 from gslb.config.requests.path_index import TOO_MANY_PATTERNS, TooManyPatterns
+from gslb.config.requests.paths import Paths
 from gslb.config.requests.servers import ways_in_regions
 from gslb.config.requests.table import RouteTable
 from gslb.config.requests.ways_around import Way, guard_kinds, lacking, region_ways
@@ -159,13 +161,12 @@ def _remedy(ways: Sequence[Way]) -> tuple[str, bool]:
             f"many servers answer {way.sample.path} like {way.sample.path}/, so add "
             f"{some_names(bare)} to the `path` of {'that guard' if len(bare) == 1 else 'their guards'}"
         ),
-        "limit": f"put this route after the limited one, or give it `limits: {json.dumps(labels)}`",
         "host": f"give {paths} the same guard for this host, or respond with 403 there",
         "rewrite": f"let an earlier route respond with 403 for paths like {way.sample.path}",
         "tcp": "remove this listener, or let it forward to another port of the servers",
         "region": f"guard {paths} in this region, too",
     }
-    sentences = [closing[way.kind]]
+    sentences = [_limit_remedy(ways) if way.kind == "limit" else closing[way.kind]]
     if way.guard.tcp_listener is not None:
         sentences = ["require the same certificates here"]
     elif all(one.kind == "host" for one in ways):
@@ -179,6 +180,30 @@ def _remedy(ways: Sequence[Way]) -> tuple[str, bool]:
         declaration = f"write `routes: [{{pool: {way.pool}, {line}}}]`"
     meant = "unlimited" if way.kind == "limit" else "open"
     return "; ".join([*sentences, f"if it is meant to be {meant}, {declaration}"]), True
+
+
+def _limit_remedy(ways: Sequence[Way]) -> str:
+    """Return the steps after which limits get their requests, and only these, and no route is lost."""
+    steps: dict[tuple[str, bool], list[Way]] = {}
+    route = ways[0].route
+    assert route is not None
+    paths = ways[0].table.written_paths(route)
+    is_mixed = any(len({lies_within(way, one) for one in paths}) > 1 for way in ways)
+    for way in ways:
+        assert way.route is not None
+        subject = f"the one for {way.route.path_label}" if is_mixed else "this route"
+        steps.setdefault((subject, lies_within(way, Paths.of(way.route))), []).append(way)
+
+    parts = ["write a route for each path"] if is_mixed else []
+    for (subject, is_within), own in sorted(steps.items(), key=lambda step: not step[0][1]):
+        if is_within:
+            names = dict.fromkeys((*route.limits, *(one.guard.label for one in own)))
+            parts.append(f"give {subject} `limits: {json.dumps(list(names))}`")
+        else:
+            limited = list(dict.fromkeys(one.guard.path for one in own))
+            others = "the one" if len(limited) == 1 else "those"
+            parts.append(f"put {subject} after {others} for {some_names(limited)}")
+    return ", and ".join(parts)
 
 
 def _was_always_refused(way: Way) -> bool:

@@ -46,11 +46,49 @@ def test_an_earlier_route_that_bypasses_a_rate_limit(first, limited, sample):
     assert error.path.endswith("routes[0]")
     assert f"GET {WWW}{sample} reaches" in error.message
     assert f"without the limit tries of {WWW} {limited['match']['path']}" in error.message
-    assert '`limits: ["tries"]`' in error.remedy
+    assert error.remedy.startswith(f"put this route after the one for {limited['match']['path']};")
     assert '`may_bypass: ["tries"]`' in error.remedy
 
-    for routes in (limited, first), (first | TRIES, limited), (first | DECLARED, limited):
+    for routes in (limited, first), (first | DECLARED, limited):
         assert errors_of(texts(site(*routes))) == []
+
+
+def closing(*routes, **keys):
+    [error] = errors_of(texts(site(*routes, **keys)))
+    return error.remedy.partition(";")[0]
+
+
+def test_a_route_for_the_same_paths_needs_the_limit_because_it_cant_come_later():
+    partner = to(path="/api/*", headers=BETA)
+    assert closing(partner, API) == 'give this route `limits: ["tries"]`'
+    assert errors_of(texts(site(partner | TRIES, API))) == []
+
+
+def test_a_limit_for_some_methods_isnt_advised_for_all():
+    writes = to(method="POST") | TRIES
+    assert closing(CANARY, writes) == "put this route after the one for /*"
+    assert errors_of(texts(site(writes, CANARY))) == []
+
+
+def test_each_limit_gets_the_remedy_that_suits_its_paths():
+    partner, login = to(path="/api/*", headers=BETA), to(path="/api/login") | {"limits": ["busy"]}
+    assert closing(partner, login, API) == (
+        'give this route `limits: ["tries"]`, and put this route after the one for /api/login'
+    )
+    assert errors_of(texts(site(login, partner | TRIES, API))) == []
+
+
+def test_a_route_is_split_if_its_paths_need_different_remedies():
+    partner, scripts = to(path="/api/*", headers=BETA), to(path="/**.php", headers=BETA)
+    assert closing(to(path=["/api/*", "/shop/*"], headers=BETA), API) == (
+        'write a route for each path, and give the one for /api/* `limits: ["tries"]`'
+    )
+    assert errors_of(texts(site(partner | TRIES, to(path="/shop/*", headers=BETA), API))) == []
+
+    assert closing(to(path=["/api/health", "/**.php"], headers=BETA), API) == (
+        "write a route for each path, and put the one for /**.php after the one for /api/*"
+    )
+    assert errors_of(texts(site(to(path="/api/health", headers=BETA), API, scripts))) == []
 
 
 def test_a_password_can_be_guessed_on_a_route_without_the_limit():
