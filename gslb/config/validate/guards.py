@@ -13,7 +13,7 @@ from typing import Literal, NamedTuple
 from gslb.common.text import some_names
 from gslb.config.files.source import Source, all_route_lists
 from gslb.config.files.yaml_reader import Document
-from gslb.config.requests.limits import lies_within
+from gslb.config.requests.limits import lies_within, lost_by_reordering
 from gslb.config.requests.outcome import Demands, Kind
 from gslb.config.requests.path_index import TOO_MANY_PATTERNS, TooManyPatterns
 from gslb.config.requests.paths import Paths
@@ -203,7 +203,12 @@ def _limit_remedy(ways: Sequence[Way]) -> str:
             limited = list(dict.fromkeys(one.guard.path for one in own))
             others = "the one" if len(limited) == 1 else "those"
             parts.append(f"put {subject} after {others} for {some_names(limited)}")
-    return ", and ".join(parts)
+            parts.extend(
+                f'add "{name}" to the `may_bypass` of {way.guard.path}'
+                for way in own
+                for name in lost_by_reordering(way)
+            )
+    return ", and ".join(dict.fromkeys(parts))
 
 
 def _was_always_refused(way: Way) -> bool:

@@ -1,4 +1,4 @@
-"""A route without limits that takes the requests of a later one with limits is an error."""
+"""A route that takes the requests of a later one, and lacks one of its limits, is an error."""
 
 import pytest
 
@@ -20,10 +20,13 @@ from tests.support.config.guarded_files import (
 LIMITS = {
     "tries": {"rate": "1/s"},
     "busy": {"concurrency": 5},
+    "pages": {"rate": "99/s"},
     "whole": {"rate": "9/s", "apply": "all"},
 }
 TRIES, DECLARED = {"limits": ["tries"]}, {"may_bypass": ["tries"]}
 LOGIN, API = to(path="/login") | TRIES, to(path="/api/*") | TRIES
+PAGES, BOTH = {"limits": ["pages"]}, {"limits": ["pages", "tries"]}
+PARTNER = to(path="/api/*", headers=BETA)
 CANARY = to("other", headers=BETA)
 
 
@@ -59,9 +62,8 @@ def closing(*routes, **keys):
 
 
 def test_a_route_for_the_same_paths_needs_the_limit_because_it_cant_come_later():
-    partner = to(path="/api/*", headers=BETA)
-    assert closing(partner, API) == 'give this route `limits: ["tries"]`'
-    assert errors_of(texts(site(partner | TRIES, API))) == []
+    assert closing(PARTNER, API) == 'give this route `limits: ["tries"]`'
+    assert errors_of(texts(site(PARTNER | TRIES, API))) == []
 
 
 def test_a_limit_for_some_methods_isnt_advised_for_all():
@@ -71,24 +73,50 @@ def test_a_limit_for_some_methods_isnt_advised_for_all():
 
 
 def test_each_limit_gets_the_remedy_that_suits_its_paths():
-    partner, login = to(path="/api/*", headers=BETA), to(path="/api/login") | {"limits": ["busy"]}
-    assert closing(partner, login, API) == (
+    login = to(path="/api/login") | {"limits": ["busy"]}
+    assert closing(PARTNER, login, API) == (
         'give this route `limits: ["tries"]`, and put this route after the one for /api/login'
     )
-    assert errors_of(texts(site(login, partner | TRIES, API))) == []
+    assert errors_of(texts(site(login, PARTNER | TRIES, API))) == []
 
 
 def test_a_route_is_split_if_its_paths_need_different_remedies():
-    partner, scripts = to(path="/api/*", headers=BETA), to(path="/**.php", headers=BETA)
+    scripts = to(path="/**.php", headers=BETA)
     assert closing(to(path=["/api/*", "/shop/*"], headers=BETA), API) == (
         'write a route for each path, and give the one for /api/* `limits: ["tries"]`'
     )
-    assert errors_of(texts(site(partner | TRIES, to(path="/shop/*", headers=BETA), API))) == []
+    assert errors_of(texts(site(PARTNER | TRIES, to(path="/shop/*", headers=BETA), API))) == []
 
     assert closing(to(path=["/api/health", "/**.php"], headers=BETA), API) == (
         "write a route for each path, and put the one for /**.php after the one for /api/*"
     )
     assert errors_of(texts(site(to(path="/api/health", headers=BETA), API, scripts))) == []
+
+
+@pytest.mark.parametrize(
+    ("first", "limited", "keys"),
+    [(CANARY, LOGIN | BOTH, PAGES), (CANARY, LOGIN, PAGES), (CANARY | PAGES, LOGIN, {})],
+)
+def test_another_limit_hides_no_way(first, limited, keys):
+    [error] = errors_of(texts(site(first, limited, **keys)))
+    assert "without the limit tries" in error.message
+    assert errors_of(texts(site(limited, first, **keys))) == []
+
+
+@pytest.mark.parametrize(
+    ("first", "limited"), [(PARTNER, API), (PARTNER, API | BOTH), (PARTNER | PAGES, API | BOTH)]
+)
+def test_the_advised_limits_keep_that_of_the_site(first, limited):
+    assert closing(first, limited, **PAGES) == 'give this route `limits: ["pages", "tries"]`'
+    assert errors_of(texts(site(first | BOTH, limited, **PAGES))) == []
+
+
+def test_two_limited_routes_that_take_requests_of_each_other():
+    scripts = to(path="/**.php") | PAGES
+    assert closing(scripts, API) == (
+        'put this route after the one for /api/*, and add "pages" to the `may_bypass` of /api/*'
+    )
+    assert errors_of(texts(site(API | {"may_bypass": ["pages"]}, scripts))) == []
 
 
 def test_a_password_can_be_guessed_on_a_route_without_the_limit():
@@ -106,6 +134,10 @@ def test_a_concurrency_limit_protects_only_its_own_servers():
     "www",
     [
         site(LOGIN, API),
+        site(PARTNER | PAGES, API),
+        site(PARTNER | PAGES, API, **TRIES),
+        site(CANARY, to(path="/api/*"), **PAGES),
+        only(to(path="/**.css") | PAGES, to(path="/api/*"), **TRIES),
         site(to(path="/api/health"), API),
         site(to(path="/api/*", method="GET"), API),
         site(to("other", path="/**.css"), API),
