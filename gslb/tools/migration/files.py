@@ -180,8 +180,9 @@ def _comment_lines(text: str) -> list[str]:
 def _service_keys(service: ImportedService) -> dict[str, object]:
     """Return the keys of one entry of `services`."""
     steering = service.steering if len(service.regions) > 1 else []
+    chains = steering, *(one for kind in service.by_location.values() for one in kind.values())
     # A policy is its name, or a mapping from its name to its options.
-    has_failover = any("failover" in policy for policy in steering)
+    has_failover = any("failover" in policy for chain in chains for policy in chain)
     keys: dict[str, object] = {
         "regions": service.regions,
         "addresses": service.addresses,

@@ -51,7 +51,7 @@ def folder(tmp_path):
     [
         FENCE,
         FENCE.replace("fence", "geo"),
-        "by_location: {subdivisions: {CODE: [failover]}}",
+        "by_location: {subdivisions: {CODE: [nearest]}}",
         "by_location: {countries: {DE: [{geo: {subdivisions: {CODE: [west]}}}]}}",
     ],
 )
