@@ -87,7 +87,7 @@ VALID = {
         "  s#.example.com:": "  www.example.com:",
         "    - {match: {host: s#.example.com}, pool: p#}\n": (
             "    - {match: {path: {regex: '/api/v[0-9]+/a#/[^/]+'}}, pool: web}\n"
-            "    - {match: {path: '/*/*/b#/*'}, pool: web, allow: [10.0.0.0/8]}\n"
+            "    - {match: {path: ['/*/*/b#', '/*/*/b#/*']}, pool: web, allow: [10.0.0.0/8]}\n"
             "    - {pool: web}\n"
         ),
     },
