@@ -294,6 +294,7 @@ class Route:
         identity_fields: The fields in which single sign-on names the user. They are removed from the
             requests of clients, also if this route needs no login.
         is_no_route: Whether it is the 404 that gslb puts after the routes of a service.
+        is_for_streams: Whether a gRPC call without a response is taken for a stream.
     """
 
     pool: str = ""
@@ -320,6 +321,7 @@ class Route:
     error_pages: tuple[tuple[int, ErrorPage], ...] = ()
     identity_fields: tuple[str, ...] = ()
     is_no_route: bool = False
+    is_for_streams: bool = False
 
     @property
     def listener(self) -> str:

@@ -10,7 +10,7 @@ or is held, and when its session has to leave a drain, which after `force down` 
   slow unary call, whose retry would write twice. Its time begins with the response, or after
   RESPONSE_WAIT_S.
 - Many servers send the head of a stream with its first message, which a former primary never has. So
-  on a route for streams, a call or a GET without a response is taken for one, and gets only FINISH_S.
+  on a route for streams, a call without a response is taken for one, and gets only FINISH_S.
 - All other requests finish. So does an event stream that answers a POST, such as a generated text:
   its client can't resume it, and would have to repeat a write.
 
@@ -37,11 +37,9 @@ from gslb.balancer.proxy.tunnel import TunnelDrain
 from gslb.http import grpc
 from gslb.http.listeners.http_server import BUSY, TUNNEL
 from gslb.http.sweeper import Sweep, surviving
-from gslb.model import Timeouts
 
 FINISH_S = 10.0
 RESPONSE_WAIT_S = 300.0  # the default of `timeouts.first_byte`
-_DEFAULT_IDLE_S = Timeouts().idle_s
 
 
 @dataclass(slots=True)
@@ -182,19 +180,10 @@ def _is_call(exchange: HttpExchange) -> bool:
     return grpc.is_type(exchange.header(b"content-type") or b"")
 
 
-def _is_on_route_for_streams(exchange: HttpExchange) -> bool:
-    """Whether its route allows long pauses within a response, which only a stream needs.
-
-    A slow call needs `first_byte` and `slow`, too, so these say nothing. Neither do the timeouts of
-    a pool or the balancer, which also apply to their unary calls.
-    """
-    return exchange.route.config.timeouts.idle_s > _DEFAULT_IDLE_S
-
-
 def _may_be_slow_call(connection: Connection) -> bool:
     request, exchange = connection.request, connection.handler.exchange
     is_waiting = request.phase == WAITING and not request.body_left
-    return is_waiting and _is_call(exchange) and not _is_on_route_for_streams(exchange)
+    return is_waiting and _is_call(exchange) and not exchange.route.config.is_for_streams
 
 
 def _has_open_tunnel(connection: Connection) -> bool:
@@ -203,8 +192,6 @@ def _has_open_tunnel(connection: Connection) -> bool:
 
 def _is_subscription(exchange: HttpExchange) -> bool:
     """Whether it is a GET for an event stream. Many servers send the head with the first event."""
-    if exchange.method != b"GET":
-        return False
-    if exchange.response_head is not None:
-        return bool(is_event_stream(exchange.response_head))
-    return exchange.wants_event_stream or _is_on_route_for_streams(exchange)
+    head = exchange.response_head
+    has_events = exchange.wants_event_stream if head is None else bool(is_event_stream(head))
+    return has_events and exchange.method == b"GET"

@@ -31,6 +31,7 @@ from gslb.model import (
     SessionCookie,
     Split,
     Sticky,
+    Timeouts,
 )
 from gslb.model.routes import ErrorPage
 
@@ -208,6 +209,7 @@ def _compile_route(
         error_pages=tuple((int(status), page) for status, page in route.error_pages.items()),
         identity_fields=identity,
         is_no_route=isinstance(route, NoRoute),
+        is_for_streams=_is_for_streams(route),
     )
     return [
         replace(for_any_path, pattern=path.text)
@@ -215,6 +217,15 @@ def _compile_route(
         else replace(for_any_path, path=path)
         for path in match.paths
     ] or [for_any_path]
+
+
+def _is_for_streams(route: RouteSection) -> bool:
+    """Whether a route itself allows long pauses within a response, which only a stream needs.
+
+    A slow call needs `first_byte` and `slow`, too, so these say nothing. Neither do the timeouts of
+    a service, a pool or the balancer, which also apply to their unary calls.
+    """
+    return "timeouts" in route.model_fields_set and route.timeouts.idle_s > Timeouts().idle_s
 
 
 def _compile_action(route: RouteSection) -> Split | Redirect | Respond | None:

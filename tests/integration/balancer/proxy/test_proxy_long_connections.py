@@ -42,7 +42,6 @@ TUNNELS = {"websocket": "1012", "tunnel": "closed"}
 STREAMS = {"events": "closed", "events-without-head": "closed"}
 STREAMS |= {kind: "UNAVAILABLE" for kind in GRPC_KINDS if kind != "unary"}
 UNARY = {"unary": "UNAVAILABLE"}
-SILENT = UNARY | {"long-poll": "closed"}  # they look like subscriptions before their first message
 
 
 def led_by(region):
@@ -54,6 +53,8 @@ NO_SERVERS = {"web/s": State.DOWN, "grpc/s": State.DOWN}
 END_OF_DRAIN = {"draining": True, "session_share": 0.0}  # `force down` begins with it
 LEADER_SERVICE = {"steering": ["leader"], "check": {"type": "http", "path": "/primary"}}
 FOR_STREAMS = {"route_timeouts": {"slow": "1h", "first_byte": "1h", "idle": "1h"}}
+OWN_IN_SERVICE = FOR_STREAMS | {"http": {}}
+INHERITED = {"http": {"timeouts": FOR_STREAMS["route_timeouts"]}}
 FOR_SLOW_CALLS = {"route_timeouts": {"slow": "10m", "first_byte": "10m"}}
 
 # What eu learns, and whether long connections then leave it.
@@ -76,7 +77,7 @@ class Clients(GrpcCluster):
 
     now = 1000.0
 
-    async def begin(self, route_timeouts=(), **service):
+    async def begin(self, route_timeouts=None, **service):
         self.accepted = {name: [] for name in self.ports}
         self.writers, self.ended = {}, {}
         self.exits = contextlib.AsyncExitStack()
@@ -87,7 +88,11 @@ class Clients(GrpcCluster):
         }
         pools["grpc"]["http2"] = True
         routes = [{"match": {"path": "/a.B/*"}, "pool": "grpc"}, {"match": {}, "pool": "web"}]
-        routes = [route | {"timeouts": dict(route_timeouts)} for route in routes]
+        if route_timeouts:
+            routes = [route | {"timeouts": route_timeouts} for route in routes]
+        if "http" in service:
+            service["http"] = service["http"] | {"routes": routes}
+            routes = routes[-1:]
         timeouts = {"idle": "1h", "first_byte": "1h"}
         await self.run(
             clock=lambda: self.now,
@@ -198,14 +203,14 @@ async def test_each_kind_of_connection_leaves_or_stays(clients, event, at):
 
 
 @pytest.mark.rule(27, 34)
-@pytest.mark.parametrize("clients", [FOR_STREAMS], indirect=True)
+@pytest.mark.parametrize("clients", [FOR_STREAMS, OWN_IN_SERVICE], indirect=True)
 @pytest.mark.parametrize("event", TABLE)
-async def test_on_a_route_for_streams_those_without_a_response_leave_too(clients, event):
+async def test_on_a_route_for_streams_a_silent_call_leaves_and_a_slow_get_stays(clients, event):
     status, must_leave = TABLE[event]
     await clients.open_all("eu")
     clients.region_sees("eu", **status)
 
-    at_once, in_the_end = (TUNNELS, TUNNELS | STREAMS | SILENT) if must_leave else ({}, {})
+    at_once, in_the_end = (TUNNELS, TUNNELS | STREAMS | UNARY) if must_leave else ({}, {})
     await clients.advance(0, at_once)
     await clients.advance(FINISH_S - 1, at_once)
     await clients.advance(1, in_the_end)
@@ -246,7 +251,7 @@ async def test_a_call_can_finish_in_its_time(clients):
     await clients.advance(0, TUNNELS | {"server-stream": "0"})
 
 
-@pytest.mark.parametrize("clients", [{}, FOR_SLOW_CALLS], indirect=True)
+@pytest.mark.parametrize("clients", [{}, FOR_SLOW_CALLS, INHERITED], indirect=True)
 @pytest.mark.parametrize("status", [led_by("us"), END_OF_DRAIN])
 async def test_a_slow_unary_call_finishes(clients, status):
     await clients.open_all("eu")
