@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from gslb.balancer.routing.pool_services import PoolServices
-from gslb.balancer.routing.split import is_depleted
+from gslb.balancer.routing.split import is_depleted, may_leave_split
 from gslb.balancer.self_report import usable_counts
 from gslb.model import Plan, Split, Status
 
@@ -32,14 +32,14 @@ def depleted_splits(plan: Plan, status: Status) -> Iterator[DepletedSplit]:
     balancer = plan.balancer
     assert balancer is not None
     rule = balancer.region_failover
-    if rule.mode != "proxy" or not any(isinstance(one.action, Split) for one in balancer.routes):
+    if not any(isinstance(one.action, Split) for one in balancer.routes):
         return
     empty = {pool for pool, count in usable_counts(balancer, status).items() if not count}
     for route, names in zip(balancer.routes, PoolServices.of(plan).by_route, strict=True):
         if not isinstance(route.action, Split) or not is_depleted(route.action.weights, empty):
             continue
         shared = (name for name in names if name in rule.services)
-        services = [name for name in shared if not plan.services[name].is_active_passive]
+        services = [name for name in shared if may_leave_split(plan.services[name], rule.mode)]
         if services and not route.stays_in_region:
             pools = set(route.pools)
             yield DepletedSplit(pools & empty, pools - empty, services)

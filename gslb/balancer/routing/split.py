@@ -14,7 +14,7 @@ from collections.abc import Container, Iterator, Sequence
 
 from gslb.balancer.request_key import RequestKey, parse_key
 from gslb.http.request import Request
-from gslb.model import Split
+from gslb.model import Service, Spillover, Split
 
 POOLS_MAX = 16  # per split: each costs an addition per request
 # The pools that are left take the requests of the lost ones if they have this share of the weight,
@@ -26,6 +26,16 @@ def is_depleted(weights: Sequence[tuple[str, int]], lost: Container[str]) -> boo
     """Whether a split has pools besides the `lost` ones, but too few to take their requests."""
     remaining = sum(weight for name, weight in weights if name not in lost)
     return 0 < remaining < TAKEOVER_SHARE * sum(weight for _, weight in weights)
+
+
+def may_leave_split(service: Service, region_failover: str) -> bool:
+    """Whether a service's requests may leave a depleted split, in a region with this mode.
+
+    `spillover: off` keeps them at one site, and a leader or a manual failback implies it. Nothing is
+    redirected, because such a request couldn't come back to the last resort.
+    """
+    has_other_site = len(service.regions) > 1 and service.spillover is not Spillover.OFF
+    return has_other_site and region_failover == "proxy"
 
 
 def rendezvous(key: bytes, weights: Sequence[tuple[str, int]]) -> list[str]:

@@ -35,7 +35,7 @@ from gslb.balancer.routing.rewrite import (
     for_any_status,
     own_response_edits,
 )
-from gslb.balancer.routing.split import is_depleted
+from gslb.balancer.routing.split import is_depleted, may_leave_split
 from gslb.config.compile.plan import balancer_services
 from gslb.config.files.route_lines import ConfigPlace, RouteLines
 from gslb.config.requests.table import RouteTable
@@ -478,13 +478,12 @@ class _Walk:
         service = plan.services.get(plan.service_of(self._url.name))
         if service is None:
             return  # only the region knows whether its route ties it to a service
-        is_free = len(service.regions) > 1 and not service.is_active_passive
-        can_forward = self._table.balancer.region_failover == "proxy" and not route.stays_in_region
+        may_leave = may_leave_split(service, self._table.balancer.region_failover)
         for pool in pools:
             if is_depleted(route.action.weights, {pool}):
                 rest = " or ".join(name for name in route.pools if name != pool)
                 result = f"its requests go to {rest}, because they can't leave {self._region}"
-                if is_free and can_forward:
+                if may_leave and not route.stays_in_region:
                     result = (
                         "under a quarter of the split's weight is left, so its requests go to "
                         f"another region, and to {rest} only if none can take them"

@@ -145,24 +145,24 @@ def test_a_split_moves_only_the_requests_for_its_failing_pool(new_cluster):
     assert 0.4 < moved_share(requests) < 0.6
 
 
-def with_canaries(new_cluster, **options):
+def with_canaries(new_cluster, *crowds, pool=(), **options):
     """In each region, the first server is the pool web, and the second a canary with a tenth."""
     cluster = prepare(new_cluster, **options)
     for region in cluster.topology.regions:
         file = cluster.file(f"{region}.yaml")
-        web = file.get("balancer/pools/web")
+        web = file.get("balancer/pools/web") | dict(pool)
         servers = zip(("web", "canary"), web["servers"], strict=True)
         pools = {name: web | {"servers": [each]} for name, each in servers}
         routes = [{"match": {}, "pools": {"web": 90, "canary": 10}}]
         file.update("balancer", pools=pools, routes=routes)
-    visit(cluster)
+    share_cookie_key(cluster)
+    visit(cluster, *crowds)
     return cluster
 
 
 @pytest.mark.rule(20)
-@pytest.mark.parametrize("service", [{}, {"spillover": "off"}], ids=["default", "off"])
-def test_a_canary_gets_everything_only_if_all_regions_have_lost_the_main_pool(new_cluster, service):
-    cluster = with_canaries(new_cluster, service=service)
+def test_a_canary_gets_everything_only_if_all_regions_have_lost_the_main_pool(new_cluster):
+    cluster = with_canaries(new_cluster)
     cluster.kill("dublin-web-1")
     requests = after(cluster, 12, for_s=5)
     assert error_rate(requests) == 0
@@ -176,6 +176,16 @@ def test_a_canary_gets_everything_only_if_all_regions_have_lost_the_main_pool(ne
     requests = after(cluster, 15, for_s=5)
     assert error_rate(requests) == 0
     assert served_by(requests) == {"dublin"}
+
+
+def test_a_canary_gets_everything_of_a_service_with_one_active_site(new_cluster):
+    cluster = with_canaries(new_cluster, service={"spillover": "off"})
+    cluster.kill("dublin-web-1")
+    requests = after(cluster, 12, for_s=5)
+    assert error_rate(requests) == 0
+    assert served_by(requests) == {"dublin"}
+    [problem] = cluster.status(on="dublin").problems
+    assert (problem.rule, problem.level) == ("servers_down", "ticket")
 
 
 @pytest.mark.long

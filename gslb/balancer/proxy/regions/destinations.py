@@ -28,6 +28,7 @@ from gslb.balancer.proxy.placement import (
     PlacementState,
 )
 from gslb.balancer.proxy.regions.facts import KnownRegions, RequestFacts, RequestSite
+from gslb.balancer.routing.split import may_leave_split
 from gslb.balancer.sessions.session import Session, after_drills, lives_in, states_for
 from gslb.model import Address, Destination, PoolSpillover, Region, Server, ServicePool, State
 from gslb.model.balancing import ForeignHost
@@ -311,11 +312,10 @@ def _leave_split(
 ) -> RegionTarget | Obstacle:
     """Choose the region as in a failover, but only one that is better than the last resort here.
 
-    A region with the same failure reports that pool as full. Nothing is redirected, because such a
-    request couldn't come back.
+    A region with the same failure reports that pool as full.
     """
     service = query.site.service
-    if regions.rule.mode != "proxy" or regions.plan.services[service].is_active_passive:
+    if not may_leave_split(regions.plan.services[service], regions.rule.mode):
         return Obstacle.NO_REGION
     excluded = regions.status.full_regions.get(ServicePool(service, purpose.pool), frozenset())
     while (steered := _steer(query, regions, excluded)) and not steered.is_draining:

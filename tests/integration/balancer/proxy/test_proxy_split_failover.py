@@ -76,9 +76,8 @@ def regions(**states):
 
 
 @pytest.mark.parametrize("method", ["GET", "POST"])
-@pytest.mark.parametrize("service", [{}, {"spillover": "off"}])
-async def test_the_requests_of_the_lost_pool_go_to_the_next_region(splits, method, service):
-    cluster = await splits(service=service)
+async def test_the_requests_of_the_lost_pool_go_to_the_next_region(splits, method):
+    cluster = await splits()
     # Of the 20 requests that ap gets, its own canary has 2.
     assert await cluster.shares(22, method=method) == {"ap": 18, "CA": 4}
     assert cluster.forwarded() == 20
@@ -132,10 +131,11 @@ async def test_the_canary_is_the_last_resort_without_another_region(splits, stat
     [
         {"balancer": {"region_failover": "refuse"}},
         {"balancer": {"region_failover": "redirect"}},
+        {"service": {"spillover": "off"}},
         {"service": {"failback": "manual"}},
         {"service": {"steering": ["leader"], "check": {"type": "http", "path": "/primary"}}},
     ],
-    ids=["refuse", "redirect", "manual failback", "leader"],
+    ids=["refuse", "redirect", "spillover off", "manual failback", "leader"],
 )
 async def test_the_canary_gets_what_may_not_be_forwarded(splits, options):
     cluster = await splits(**options)

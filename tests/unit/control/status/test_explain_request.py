@@ -178,6 +178,7 @@ def test_headers_survive_their_encoding():
         (9, "[eu, other]", "go to another region, and to api only if none can take them."),
         (9, "[eu]", "go to api, because they can't leave eu."),
         (9, "[eu, other]\n    failback: manual", "go to api, because they can't leave eu."),
+        (9, "[eu, other]\n    spillover: off", "go to api, because they can't leave eu."),
         (3, "[eu, other]", None),
     ],
 )
