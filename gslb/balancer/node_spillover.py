@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from gslb.balancer.depleted_splits import depleted_splits
+from gslb.balancer.depleted_splits import ForwardedOutage, depleted_splits
 from gslb.balancer.passive_health import GroupWindows, PassiveHealth
 from gslb.balancer.pool_settings import PoolSettings, SpilloverScope
 from gslb.balancer.self_report import checked_capacity
@@ -88,6 +88,7 @@ class NodeSpillover:
         spills: Those that move clients, other than for a trial, or retry many requests elsewhere.
         stays: Those whose clients get errors here, and aren't moved. Their service is known.
         full_regions: `Status.full_regions`.
+        failing_regions: `Status.failing_regions`.
         lost: Those of `depleted_splits`. They are reported as full, and may have no controller.
     """
 
@@ -97,7 +98,9 @@ class NodeSpillover:
         self.spills: dict[ServicePool, Spill] = {}
         self.stays: dict[ServicePool, Stay] = {}
         self.full_regions: dict[ServicePool, frozenset[str]] = {}
+        self.failing_regions: dict[str, frozenset[str]] = {}
         self.lost: set[ServicePool] = set()
+        self._forwarded: dict[tuple[ServicePool, str], ForwardedOutage] = {}  # by region, too
         self._saturated_updates: dict[str, int] = {}  # in a row, by pool
         # By service and pool, and when they were counted: see `_is_major`.
         self._requests = defaultdict[str, Counter[str]](Counter)
@@ -136,6 +139,8 @@ class NodeSpillover:
             for pool in split.lost
         }
         self.full_regions = self._find_full_regions(cluster)
+        # The clients of a region that fails are better off at our last resort, so it must stay open.
+        without_room = self.lost - self._exclude_failing_regions(cluster, now)
         for key, controller in self.controllers.items():
             here = self.health.here(key)
             if controller.rest(here, load, now):
@@ -172,7 +177,7 @@ class NodeSpillover:
 
         self._note_stalls(cluster)
         full_pools = self._find_full_pools(cluster.saturated, now)
-        for key in sorted(self.lost.union(k for k in self.controllers if k.pool in full_pools)):
+        for key in sorted(without_room.union(k for k in self.controllers if k.pool in full_pools)):
             pool_spillover[key] = replace(pool_spillover.get(key, PoolSpillover()), is_full=True)
         return pool_spillover
 
@@ -228,6 +233,41 @@ class NodeSpillover:
                 if is_destination and any(report.is_full for report in reports):
                     full[key] |= {region}
         return dict(full)
+
+    def _exclude_failing_regions(self, cluster: ClusterEvidence, now: float) -> set[ServicePool]:
+        """Add to `full_regions` those that fail the requests of a lost pool, and return these pools.
+
+        What we have measured in a region is forgotten when it is no longer up, or reports the fault
+        itself, because we then learn of its recovery.
+        """
+        previous, self._forwarded = self._forwarded, {}
+        lasting = defaultdict[str, frozenset[str]](frozenset)
+        affected = set()
+        for key in self.lost:
+            scope = self._settings.scope_of(key)
+            for region in self._settings.balancer.region_failover.services[
+                key.service
+            ].region_names:
+                health = cluster.status.of(key.service, region)
+                if health and health.state in {State.DOWN, State.DRAINING}:
+                    continue
+                reports = self._counterparts(key.pool, scope, region, cluster)
+                # After an outage, the region first has to serve all its own clients again.
+                if any(one.is_failing or (one.is_outage and one.weight < 1.0) for one in reports):
+                    is_failing = True
+                    has_lasted = any(one.is_failing and not one.is_brief for one in reports)
+                else:
+                    outage = previous.get((key, region)) or ForwardedOutage(key, region)
+                    self._forwarded[key, region] = outage
+                    outage.update(self.health, now)
+                    is_failing, has_lasted = outage.is_failing, outage.has_lasted
+                if is_failing:
+                    self.full_regions[key] = self.full_regions.get(key, frozenset()) | {region}
+                    affected.add(key)
+                if has_lasted:
+                    lasting[key.service] |= {region}
+        self.failing_regions = dict(lasting)
+        return affected
 
     def _reported_scores(
         self, key: ServicePool, scope: SpilloverScope, cluster: ClusterEvidence

@@ -141,7 +141,7 @@ class PoolSpillover:
         only_networks: If there are any, no other network is forwarded.
         destinations: Where the other networks are forwarded, by region. Empty if none are.
         is_full: The pool has no room for the clients of other regions; see health/passive/full_pool.py.
-        is_failing: It has an outage that no single client can cause. Only the safety rules ask.
+        is_failing: It has an outage that no single client can cause. It keeps further clients away.
         is_brief: It is failing, but that hasn't lasted for `outage.for`.
     """
 

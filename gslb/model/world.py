@@ -292,6 +292,8 @@ class Status:
         stale: Whether the states of the regions are only the last known ones.
         pool_spillover: The pools of this node that have failed or slow requests, or spill over.
         full_regions: For the pools of this node, the other regions that have no room for spillover.
+            For a lost pool of a split, also those that fail its requests.
+        failing_regions: By service, those of the latter whose outage has lasted. Sessions leave them.
         paused: The services whose new requests wait at this region node, because of `gslb pause`.
         reconnects: The services whose clients should ask DNS again, if they have connected since
             this monotonic time. So should those of Hosts that name no service, from the earliest
@@ -342,6 +344,7 @@ class Status:
     stale: bool = False
     pool_spillover: Mapping[ServicePool, PoolSpillover] = field(default_factory=dict)
     full_regions: Mapping[ServicePool, frozenset[str]] = field(default_factory=dict)
+    failing_regions: Mapping[str, frozenset[str]] = field(default_factory=dict)
     paused: Mapping[str, Pause] = field(default_factory=dict)
     reconnects: Mapping[str, float] = field(default_factory=dict)
     drill: DrillStep | None = None

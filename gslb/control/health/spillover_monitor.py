@@ -128,8 +128,12 @@ class SpilloverMonitor(Component):
             self._log_fast_returns()
             if pool_reports(self._pool_spillover) != old:
                 self._members.own_changed.send()
-        full_regions = self.node_spillover.full_regions
-        return replace(status, pool_spillover=self._pool_spillover, full_regions=full_regions)
+        return replace(
+            status,
+            pool_spillover=self._pool_spillover,
+            full_regions=self.node_spillover.full_regions,
+            failing_regions=self.node_spillover.failing_regions,
+        )
 
     def _sibling_rates(self, now: float) -> list[float | None]:
         """Leave out the nodes that have just stopped or failed, or their clients would count twice."""

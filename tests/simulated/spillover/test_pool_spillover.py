@@ -8,6 +8,7 @@ from functools import partial
 
 import pytest
 
+from gslb.health.passive.sample_window import VOTES_S
 from tests.simulation.applications import Shop, VirtualHosts
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
@@ -186,6 +187,37 @@ def test_a_canary_gets_everything_of_a_service_with_one_active_site(new_cluster)
     assert served_by(requests) == {"dublin"}
     [problem] = cluster.status(on="dublin").problems
     assert (problem.rule, problem.level) == ("servers_down", "ticket")
+
+
+@pytest.mark.long
+@pytest.mark.rule(20)
+@pytest.mark.parametrize(
+    ("networks", "pool", "wait_s", "for_s"),
+    [(100, {}, 12, VOTES_S + 15), (1, {}, 22, 20), (20, {"sticky": {"by": "cookie"}}, 25, 20)],
+    ids=["many clients", "one client", "sessions"],
+)
+def test_the_requests_of_a_lost_pool_leave_a_broken_standby_for_good(
+    new_cluster, networks, pool, wait_s, for_s
+):
+    crowd = Crowd("dublin", 5, from_s=0, networks=networks, keeps_cookies=True)
+    service = {"steering": ["failover"]}
+    cluster = with_canaries(new_cluster, crowd, pool=pool, service=service, region_count=2)
+    set_servers(cluster, "virginia", error_share=1.0)
+    cluster.kill("dublin-web-1")
+    requests = after(cluster, wait_s, for_s)
+    assert error_rate(requests) == 0
+    assert served_by(requests) == {"dublin"}
+
+
+@pytest.mark.long
+@pytest.mark.rule(20)
+def test_a_canary_also_serves_the_clients_of_a_region_that_fails(new_cluster):
+    crowds = [Crowd(region, 6, from_s=0) for region in ("dublin", "virginia")]
+    cluster = with_canaries(new_cluster, *crowds, region_count=2)
+    set_servers(cluster, "virginia", error_share=1.0)
+    cluster.wait(45)
+    cluster.kill("dublin-web-1")
+    assert error_rate(after(cluster, 0, for_s=60)) < 0.03  # virginia keeps a few, to see it recover
 
 
 @pytest.mark.long

@@ -251,6 +251,8 @@ def _to_session(
         return Obstacle.NO_REGION
     if home == here:
         return Obstacle.SESSION_IS_HERE
+    if home in status.failing_regions.get(service, ()):  # a split may have sent it there
+        return Obstacle.NO_REGION
     if here in states and _is_fully_drilled(home, regions):
         return Obstacle.DRILLED
 
@@ -312,12 +314,17 @@ def _leave_split(
 ) -> RegionTarget | Obstacle:
     """Choose the region as in a failover, but only one that is better than the last resort here.
 
-    A region with the same failure reports that pool as full.
+    `full_regions` has those that have lost the same pool, or fail its requests.
     """
-    service = query.site.service
-    if not may_leave_split(regions.plan.services[service], regions.rule.mode):
+    status, service = regions.status, regions.plan.services[query.site.service]
+    if not may_leave_split(service, regions.rule.mode):
         return Obstacle.NO_REGION
-    excluded = regions.status.full_regions.get(ServicePool(service, purpose.pool), frozenset())
+    unit = client_unit(int(query.client), query.client.version)
+    excluded = status.full_regions.get(ServicePool(service.name, purpose.pool), frozenset()).union(
+        name
+        for name in service.region_names
+        if excess(traffic_weight_of(service, name, status), name, unit, status.spillover_key)
+    )
     while (steered := _steer(query, regions, excluded)) and not steered.is_draining:
         # The service's pool has all its regions, so a retry could reach one that is ruled out.
         pool = _pool_with_only(steered.region.name, regions) or steered.pool
