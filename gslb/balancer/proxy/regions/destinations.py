@@ -319,12 +319,14 @@ def _leave_split(
     status, service = regions.status, regions.plan.services[query.site.service]
     if not may_leave_split(service, regions.rule.mode):
         return Obstacle.NO_REGION
-    unit = client_unit(int(query.client), query.client.version)
-    excluded = status.full_regions.get(ServicePool(service.name, purpose.pool), frozenset()).union(
-        name
-        for name in service.region_names
-        if excess(traffic_weight_of(service, name, status), name, unit, status.spillover_key)
-    )
+    unit, key = client_unit(int(query.client), query.client.version), status.spillover_key
+    excluded = status.full_regions.get(ServicePool(service.name, purpose.pool), frozenset())
+    for name in service.region_names:
+        weight = traffic_weight_of(service, name, status)
+        # DNS still sends a region some of the clients that it forwards, but it can't forward ours.
+        sends_away = spills_over(weight.passive_health.value, name, unit, key)
+        if sends_away or excess(weight, name, unit, key):
+            excluded |= {name}
     while (steered := _steer(query, regions, excluded)) and not steered.is_draining:
         # The service's pool has all its regions, so a retry could reach one that is ruled out.
         pool = _pool_with_only(steered.region.name, regions) or steered.pool

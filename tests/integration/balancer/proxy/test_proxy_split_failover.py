@@ -7,9 +7,8 @@ from dataclasses import replace
 import pytest
 
 from gslb.balancer.sessions.session import Session, seal, tag
-from gslb.model import RegionStatus, ServicePool, State
+from gslb.model import Factor, RegionStatus, ServicePool, State, TrafficWeight
 from tests.integration.balancer.proxy.frontdoor_cluster import NAMES, WWW, Cluster, request
-from tests.support.health.traffic_weights import traffic_weight_with
 from tests.support.proxy.proxy_harness import OK, parsed, talk
 
 WEB_DOWN = {"web/s": State.DOWN}
@@ -204,9 +203,10 @@ async def test_a_region_without_room_in_that_pool_gets_nothing(splits, full, ser
 
 @pytest.mark.rule(20)
 @pytest.mark.parametrize(("empty", "served"), [(["ap"], {"us", "CA"}), (["ap", "us"], {"CA"})])
-async def test_a_region_whose_traffic_weight_has_no_room_gets_nothing(splits, empty, served):
+@pytest.mark.parametrize("factor", ["weight", "passive_health"])
+async def test_a_region_without_traffic_weight_gets_nothing(splits, empty, served, factor):
     cluster = await splits()
-    status = RegionStatus(State.UP, traffic_weight=traffic_weight_with(weight=0.0))
+    status = RegionStatus(State.UP, traffic_weight=TrafficWeight(**{factor: Factor(0.0)}))
     cluster.region_sees("eu", servers=WEB_DOWN, regions=regions() | dict.fromkeys(empty, status))
     assert (await cluster.shares()).keys() == served
 
