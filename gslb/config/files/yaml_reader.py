@@ -1,9 +1,10 @@
 """Parses YAML, keeping the line of every key and item.
 
 Follows the YAML 1.2 core schema (yaml.org/spec/1.2.2, §10.3.2): ``NO`` is text, and ``010`` is ten.
-ruamel.yaml does the parsing. The values are built here from its events, in order to record their
-lines and to be strict: tags and duplicate keys are errors, keys are always text, and aliases can't
-multiply the size of a file.
+libyaml, which PyYAML includes, does the parsing. A file that it refuses, such as one with `[::1]`, is
+left to ruamel.yaml, which knows all of YAML 1.2, but is much slower. The values are built here from
+their events, in order to record their lines and to be strict: tags and duplicate keys are errors,
+keys are always text, and aliases can't multiply the size of a file.
 """
 
 import math
@@ -13,21 +14,11 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, NamedTuple
 
+import yaml as pyyaml
 from ruamel.yaml import YAML
 from ruamel.yaml.error import MarkedYAMLError, YAMLError
-from ruamel.yaml.events import (
-    AliasEvent,
-    DocumentEndEvent,
-    DocumentStartEvent,
-    Event,
-    MappingEndEvent,
-    MappingStartEvent,
-    ScalarEvent,
-    SequenceEndEvent,
-    StreamEndEvent,
-)
-from ruamel.yaml.main import CParser  # type: ignore[attr-defined]  # imported there if it exists
 from ruamel.yaml.reader import Reader, ReaderError
+from yaml.cyaml import CParser
 
 from gslb.config.files import invisible
 from gslb.config.yaml_tree import YamlMapping, YamlSequence
@@ -47,11 +38,15 @@ MESSAGE_MAX = 1000  # characters
 
 # A function is called only if the problem is reported, since a suggestion compares all known names.
 Remedy = str | Callable[[], str]
+# The events of both parsers have the same attributes, and their classes have the same names.
+type Event = Any
 
 _INTEGER = re.compile(r"[-+]?[0-9]+|0o[0-7]+|0x[0-9a-fA-F]+").fullmatch
 _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?").fullmatch
 # Blanks after text on the same line. After a backslash, a tab may be part of an escape.
 _SEPARATION = re.compile(r"(?<=[^\s\\])[ \t]+")
+# libyaml accepts these with another meaning: three Unicode line breaks, and an anchor like `&web:80`.
+_ONLY_IN_1_2 = re.compile(r"[\x85\u2028\u2029]|(?<![^\s\[{,])[&*][\w-]++[?:%@`]")
 _KEYWORDS: dict[str, bool | None] = {
     **dict.fromkeys(("", "~", "null", "Null", "NULL"), None),
     **dict.fromkeys(("true", "True", "TRUE"), True),
@@ -242,11 +237,9 @@ def read(file: str, data: bytes) -> Document:
     document = Document(file, YamlMapping(1))
     try:
         text = _decode(data)
-        # Try the default parser first, which is 25 times as fast if ruamel.yaml.clib is installed.
-        # After an error, parse the file again with our pure one, which gives better messages.
         try:
-            tree = _Builder(document, _default_events(text)).document()
-        except YAMLError, ValueError:
+            tree = _Builder(document, compiled_events(text)).document()
+        except pyyaml.YAMLError, ValueError:  # the pure parser also gives better messages
             document = Document(file, YamlMapping(1))
             tree = _Builder(document, _pure_events(text)).document()
     except _FatalError as error:
@@ -278,16 +271,15 @@ def _decode(data: bytes) -> str:
         raise _FatalError(line, "the file is not UTF-8", "save it as UTF-8") from None
 
 
-def _default_events(text: str) -> Iterator[Event]:
-    """Yield the events of the compiled parser, or of the pure one if that isn't installed.
+def compiled_events(text: str) -> Iterator[Event]:
+    """Yield the events of libyaml. Raises `pyyaml.YAMLError` or ValueError."""
+    if _ONLY_IN_1_2.search(text):
+        raise ValueError("libyaml would read it as YAML 1.1")
+    return iter(CParser(text).get_event, None)
 
-    `YAML.parse` would leave the compiled parser in a reference cycle, together with the text. The
-    cycle of a large file lives long enough to count as old, and control hardly ever collects those.
-    """
-    if CParser is None:
-        yield from _parse(YAML(typ="safe"), text)
-    else:
-        yield from iter(CParser(text).get_event, None)
+
+def _kind(event: Event) -> str:
+    return type(event).__name__
 
 
 def _parse(yaml: YAML, text: str) -> Iterator[Event]:
@@ -302,7 +294,7 @@ def _parse(yaml: YAML, text: str) -> Iterator[Event]:
 class _TabsAsSpaces(Reader):
     """Lets the pure Python parser accept a tab between words, as YAML and the compiled parser do.
 
-    Otherwise a file that is valid on one host could be refused by another. The scanner finds tokens
+    Otherwise a line that only this parser reads would make the tabs on all others errors. The scanner finds tokens
     with `peek`, but copies their text with `prefix`, so values keep their tabs.
     """
 
@@ -385,12 +377,12 @@ class _Builder:
         tree: Any = None
         documents = 0
         for event in self._events:
-            if isinstance(event, DocumentStartEvent):
+            if _kind(event) == "DocumentStartEvent":
                 documents += 1
                 if documents > 1:
                     remedy = "one file is one document: remove the ---"
                     raise _FatalError(event.start_mark.line + 1, "a second document begins", remedy)
-            elif not isinstance(event, (DocumentEndEvent, StreamEndEvent)) and documents:
+            elif _kind(event) not in {"DocumentEndEvent", "StreamEndEvent"} and documents:
                 tree = self._build_value(event, 0)
         return tree
 
@@ -400,7 +392,7 @@ class _Builder:
 
         # An alias counts with all values of its anchor. Otherwise, nested aliases could make a
         # small file expand exponentially.
-        if isinstance(event, AliasEvent):
+        if _kind(event) == "AliasEvent":
             if event.anchor not in self._anchors:
                 remedy = f"quote text that starts with *, or write the &{event.anchor} first"
                 raise _FatalError(line, f"*{event.anchor} is not defined", remedy)
@@ -425,11 +417,11 @@ class _Builder:
                 "remove it; quote text that starts with !",
             )
 
-        if isinstance(event, ScalarEvent):
+        if _kind(event) == "ScalarEvent":
             value = self._build_scalar(event, line)
         else:
             self._reach(depth + 1, line)
-            is_mapping = isinstance(event, MappingStartEvent)
+            is_mapping = _kind(event) == "MappingStartEvent"
             value = self._build_mapping(line, depth) if is_mapping else self._build_sequence(depth)
 
         anchor = getattr(event, "anchor", None)
@@ -473,11 +465,11 @@ class _Builder:
     def _build_mapping(self, line: int, depth: int) -> YamlMapping:
         mapping = YamlMapping(line)
         for event in self._events:
-            if isinstance(event, MappingEndEvent):
+            if _kind(event) == "MappingEndEvent":
                 break
 
             key_line = event.start_mark.line + 1
-            if not isinstance(event, ScalarEvent):
+            if _kind(event) != "ScalarEvent":
                 raise _FatalError(
                     key_line, "a key is not plain text", "quote keys that start with [, { or *"
                 )
@@ -488,7 +480,7 @@ class _Builder:
             key = self._text_of(event, key_line)
             value_event = next(self._events)
             value = self._build_value(value_event, depth + 1)
-            if value is None and isinstance(value_event, ScalarEvent) and not value_event.value:
+            if value is None and _kind(value_event) == "ScalarEvent" and not value_event.value:
                 self._document.empty_keys.add((key_line, key))
 
             if key in mapping:
@@ -504,13 +496,13 @@ class _Builder:
     def _build_sequence(self, depth: int) -> YamlSequence:
         items = YamlSequence()
         for event in self._events:
-            if isinstance(event, SequenceEndEvent):
+            if _kind(event) == "SequenceEndEvent":
                 break
             items.lines.append(event.start_mark.line + 1)
             items.append(self._build_value(event, depth + 1))
         return items
 
-    def _text_of(self, event: ScalarEvent, line: int) -> str:
+    def _text_of(self, event: Event, line: int) -> str:
         """Return the text of a key or a value, and count it."""
         text = self._without_surrogates(event.value, line)
         self._count_text(len(text.encode()), line)
@@ -531,7 +523,7 @@ class _Builder:
             )
         return whole
 
-    def _build_scalar(self, event: ScalarEvent, line: int) -> Any:
+    def _build_scalar(self, event: Event, line: int) -> Any:
         text = self._text_of(event, line)
 
         # A quoted scalar or a block scalar is always text.

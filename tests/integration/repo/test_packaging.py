@@ -353,8 +353,7 @@ def test_what_is_imported_is_declared_and_the_reverse() -> None:
     """A package that only comes along with another one may stop coming along; one that nobody uses is a burden."""
     declared = {normal(re.match(r"[\w.-]+", item)[0]) for item in PROJECT["dependencies"]}
     declared.add("fakeredis")  # in the extra `demo`: only the demo's own store imports it
-    # which ruamel.yaml imports itself, if it is there
-    assert imported() | {"ruamel-yaml-clib"} == declared
+    assert imported() == declared
 
 
 @pytest.mark.parametrize(

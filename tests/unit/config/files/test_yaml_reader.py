@@ -8,13 +8,21 @@ import io
 import tracemalloc
 
 import pytest
+import yaml as pyyaml
 from hypothesis import assume, given
 from hypothesis import strategies as st
 from ruamel.yaml import YAML
 from ruamel.yaml.error import YAMLError
 from ruamel.yaml.parser import Parser
 
-from gslb.config.files.yaml_reader import DEPTH_MAX, Document, dotted, new_pure_parser, read
+from gslb.config.files.yaml_reader import (
+    DEPTH_MAX,
+    Document,
+    compiled_events,
+    dotted,
+    new_pure_parser,
+    read,
+)
 from gslb.config.yaml_tree import YamlMapping, YamlSequence
 from tests.support.measuring.cpu_time import cpu_s
 
@@ -261,15 +269,15 @@ def events(text, *, pure):
     try:
         return [
             (
-                type(event),
+                type(event).__name__,
                 getattr(event, "value", None),
                 getattr(event, "tag", None),
                 getattr(event, "anchor", None),
                 event.start_mark.line if getattr(event, "value", None) != "" else 0,
             )
-            for event in (new_pure_parser() if pure else YAML(typ="safe")).parse(text)
+            for event in (new_pure_parser().parse(text) if pure else compiled_events(text))
         ]
-    except YAMLError, ValueError:
+    except YAMLError, pyyaml.YAMLError, ValueError:
         return None
 
 
@@ -297,6 +305,20 @@ def test_the_compiled_parser_reads_what_the_other_one_reads(lines, separator):
     text = separator.join(lines) + "\n"
     fast = events(text, pure=False)
     assert fast is None or fast == events(text, pure=True)
+
+
+@pytest.mark.parametrize(
+    ("text", "tree"),
+    [
+        ("\ufeffa: 1\n\ufeff# the second file\nb: 2\n", {"a": 1, "b": 2}),
+        ("a: |\n \n   text\n", {"a": "\ntext\n"}),
+        ("a: [::1]\n", {"a": ["::1"]}),
+        ("a: &web:80 x\nb: *web:80\n", {"a": "x", "b": "x"}),
+    ],
+    ids=["joined_by_cat", "indented_first_line", "ipv6", "anchor_with_a_colon"],
+)
+def test_files_that_only_one_of_the_parsers_reads_as_they_are_meant(text, tree):
+    assert parsed(text) == tree
 
 
 def test_the_text_of_a_file_is_freed_without_a_garbage_collection():
