@@ -154,11 +154,6 @@ class BuiltinLimit(Enum):
         "balancer.workers",
         "",
     )
-    PASSWORD_TIMEOUT = (
-        "a password has waited too long for its hash: clients are guessing, or its cost is too high",
-        "balancer.workers",
-        "",
-    )
     RETRY_BUDGET = (
         "too many retries of a pool have failed: further requests are not retried",
         "balancer.pools.NAME.retries.budget",

@@ -44,7 +44,7 @@ class RequestPhase(Enum):
 
     READY = auto()  # for nothing: there is no request, or it has yet to be dispatched
     COLLECTING = auto()  # for its body, which is being buffered
-    AUTHENTICATING = auto()  # for the verdict of a login, which has its own deadline
+    AUTHENTICATING = auto()  # for the verdict of a login; only single sign-on has a deadline
     QUEUED = auto()  # for a free slot at a server, or for a primary
     CONNECTING = auto()  # for a connection, for the next try, or for the lookup of its session
     WAITING = auto()  # for the head of the response

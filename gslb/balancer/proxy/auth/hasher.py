@@ -1,7 +1,8 @@
 """Hashes passwords in a child process of the worker.
 
 A thread wouldn't do. All hashes but bcrypt are loops in Python, which hold the GIL: the event loop
-would wait 5 ms for it after each system call. Only the child imports the libraries.
+would wait 5 ms for it after each system call. Only the child imports the libraries. It has the priority
+of its worker, or the TLS handshakes of a crowd would starve the logins of the same crowd.
 
 A request is a line with a hash, and a password in hexadecimal. The reply is a line with 1 or 0, and
 the CPU time in seconds. The child ends when its input does, so it never outlives its worker.
@@ -16,7 +17,6 @@ from typing import NamedTuple
 from gslb.common.subprocesses import kill_process, start_helper
 from gslb.common.time_limit import TimeLimit
 
-NICENESS = 5  # on a busy core, it gets a third of the time that a worker gets
 REPLY_MAX_S = 60.0
 BCRYPT_BYTES_MAX = 72  # htpasswd and nginx ignore the rest of a password
 
@@ -67,7 +67,6 @@ def _serve() -> None:
     others = CryptContext(
         ["apr_md5_crypt", "md5_crypt", "sha256_crypt", "sha512_crypt", "ldap_sha1"]
     )
-    os.nice(NICENESS)
     for line in sys.stdin.buffer:
         started_s = time.process_time()
         hashed, _, digits = line.partition(b" ")

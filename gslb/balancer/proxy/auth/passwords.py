@@ -9,19 +9,21 @@ for everybody, a stranger could try thousands of passwords a second, without wai
 the right one would be the only one with an immediate answer.
 
 Wrong passwords may take only a share of the time, so guessing makes the other logins wait. Those
-with the fewest recent attempts go first, which puts a user ahead of the guessers.
+with the fewest recent attempts go first, which puts a user ahead of the guessers. A login waits for
+as long as its client does: after a failover, no login is remembered, and all users need a hash at once.
 """
 
 import asyncio
 import binascii
 import os
-from bisect import insort_left
+from bisect import bisect_left, insort
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from hashlib import blake2b
 from ipaddress import ip_address
+from itertools import count
 from math import exp2
 from operator import attrgetter
 
@@ -32,17 +34,17 @@ from gslb.model import BasicAuth, BuiltinLimit
 from gslb.model.passwords import Users
 
 PASSWORD_BYTES_MAX = 256  # the most that htpasswd or openssl accepts; a hash's time grows with it
-WAITING_MAX = 1024  # different logins
+WAITING_MAX = 16_384  # different logins, about 10 MB
 # Different passwords of one client for one name. With more, a guesser would fill the queue ahead of
 # the other users behind the same address.
 WAITING_PER_NAME_MAX = 4
-WAIT_MAX_S = 10.0
 GUESSING_SHARE = 0.2  # of one core
 GUESSING_BURST_S = 10.0  # the share of so much time can be used at once
 LOGINS_KEPT_MAX = 65_536  # 10 MB
 FAILURES_KEPT_MAX = 4096
 CLIENTS_KEPT_MAX = 16_384
 ATTEMPTS_HALF_LIFE_S = 300.0
+_RANK = attrgetter("rank")
 
 
 class Verdict(Enum):
@@ -65,8 +67,8 @@ class _Login:
     password: bytes = field(repr=False)
     hashed: bytes = field(repr=False)
     is_decoy: bool
-    rank: float  # the lowest goes first
-    timeout: asyncio.TimerHandle = field(init=False)
+    rank: tuple[float, int]  # the lowest goes first: the client's attempts, and then the newest
+    is_queued: bool = False
     waits: dict[PasswordWait, Callable[[Verdict], None]] = field(default_factory=dict)
 
 
@@ -96,12 +98,12 @@ class _Attempts:
         """Change the count of a client, and return it."""
         client = client[:6]  # one IPv6 site has a /48, and could send each guess from another /64
         now = self._clock()
-        count, since = self._counts.pop(client, (0.0, now))
-        count = max(0.0, count * exp2((since - now) / ATTEMPTS_HALF_LIFE_S) + amount)
-        self._counts[client] = count, now
+        total, since = self._counts.pop(client, (0.0, now))
+        total = max(0.0, total * exp2((since - now) / ATTEMPTS_HALF_LIFE_S) + amount)
+        self._counts[client] = total, now
         if len(self._counts) > CLIENTS_KEPT_MAX:
             self._counts.popitem(last=False)
-        return count
+        return total
 
 
 class _FileUsers:
@@ -139,7 +141,8 @@ class PasswordChecker:
         self._wrong: OrderedDict[bytes, None] = OrderedDict()
         self._attempts = _Attempts(clock)
         self._logins: dict[bytes, _Login] = {}  # those in the queue, and the one being hashed
-        self._queue: list[_Login] = []  # by rank; among equals, the newest is first
+        self._queue: list[_Login] = []  # by rank
+        self._ages = count(0, -1)
         self._waiting: Counter[tuple[bytes, bytes]] = Counter()  # `_logins`, by client and name
         self._has_work = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
@@ -157,7 +160,7 @@ class PasswordChecker:
         client: bytes,
         on_verdict: Callable[[Verdict], None],
     ) -> Verdict | PasswordWait:
-        """Return the verdict if it needs no hash. Otherwise `on_verdict` gets it within WAIT_MAX_S.
+        """Return the verdict if it needs no hash. Otherwise `on_verdict` gets it later.
 
         Args:
             auth: What the route demands.
@@ -188,7 +191,7 @@ class PasswordChecker:
         login = self._logins.get(key)
         if login is None:
             decoy = users.decoy(name)  # for a user, too, so that both take the same time
-            rank = self._attempts.add(client, 1)
+            rank = self._attempts.add(client, 1), next(self._ages)
             hashed = own_hash or decoy
             login = _Login(key, auth.file, client, name, password, hashed, not own_hash, rank)
             if not self._enqueue(login):
@@ -199,7 +202,7 @@ class PasswordChecker:
 
     def abandon(self, login: _Login) -> None:
         """Drop a login for which no request waits any longer, unless its hash has begun."""
-        if login in self._queue:
+        if login.is_queued:
             self._finish(login, Verdict.BUSY)
 
     def close(self) -> None:
@@ -215,16 +218,15 @@ class PasswordChecker:
         is_full = len(self._queue) >= WAITING_MAX
         is_guessing = self._waiting[login.client, login.name] >= WAITING_PER_NAME_MAX
         if is_guessing or (is_full and login.rank > self._queue[-1].rank):
-            self._report(login, BuiltinLimit.PASSWORD_QUEUE)
+            self._report(login)
             return False
         if is_full:
-            self._refuse(self._queue.pop(), BuiltinLimit.PASSWORD_QUEUE)
-        login.timeout = asyncio.get_running_loop().call_later(
-            WAIT_MAX_S, self._refuse, login, BuiltinLimit.PASSWORD_TIMEOUT
-        )
+            self._report(self._queue[-1])
+            self._finish(self._queue[-1], Verdict.BUSY)
         self._logins[login.key] = login
         self._waiting[login.client, login.name] += 1
-        insort_left(self._queue, login, key=attrgetter("rank"))
+        insort(self._queue, login, key=_RANK)
+        login.is_queued = True
         self._has_work.set()
         if self._task is None:
             self._task = keep_running("hashing passwords", self._hash_queued)
@@ -240,6 +242,7 @@ class PasswordChecker:
                     self._has_work.clear()
                     await self._has_work.wait()
                 login = self._queue.pop(0)
+                login.is_queued = False
                 verdict = Verdict.UNAVAILABLE
                 try:
                     verdict = await self._judge(login, hasher)
@@ -262,25 +265,21 @@ class PasswordChecker:
         is_current = users is not None and users.hashes.get(login.name) == login.hashed
         return Verdict.ADMITTED if is_current else Verdict.WRONG
 
-    def _report(self, login: _Login, limit: BuiltinLimit) -> None:
+    def _report(self, login: _Login) -> None:
         packed = login.client  # an IPv4 address, or the first half of an IPv6 address
         address = ip_address(packed if len(packed) == 4 else packed.ljust(16, b"\0"))
-        self._limit_log.reached(limit, client=str(address))
-
-    def _refuse(self, login: _Login, limit: BuiltinLimit) -> None:
-        self._report(login, limit)
-        self._finish(login, Verdict.BUSY)
+        self._limit_log.reached(BuiltinLimit.PASSWORD_QUEUE, client=str(address))
 
     def _finish(self, login: _Login, verdict: Verdict) -> None:
-        if self._logins.get(login.key) is not login:  # it has timed out during its hash
+        if self._logins.get(login.key) is not login:  # the checker was closed during its hash
             return
         del self._logins[login.key]
         self._waiting[login.client, login.name] -= 1
         if not self._waiting[login.client, login.name]:
             del self._waiting[login.client, login.name]
-        if login in self._queue:
-            self._queue.remove(login)
-        login.timeout.cancel()
+        if login.is_queued:
+            login.is_queued = False
+            del self._queue[bisect_left(self._queue, login.rank, key=_RANK)]
         # Each request goes on in a callback of its own, so that none runs within another's `check`.
         for wait in login.waits:
             asyncio.get_running_loop().call_soon(_deliver, login, wait, verdict)

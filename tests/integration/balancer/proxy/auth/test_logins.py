@@ -445,8 +445,8 @@ async def test_a_path_that_may_belong_to_two_routes_needs_both_logins(site):
     assert (statuses, site.server.bodies, len(site.sso.heads)) == ([401, 401, 200], [b"a"], 3)
 
 
-async def test_a_login_that_waits_too_long_for_its_hash_is_no_server_error(http1, monkeypatch):
-    monkeypatch.setattr("gslb.balancer.proxy.auth.passwords.WAIT_MAX_S", 0)
+async def test_a_login_without_room_in_the_queue_is_no_server_error(http1, monkeypatch):
+    monkeypatch.setattr("gslb.balancer.proxy.auth.passwords.WAITING_PER_NAME_MAX", 0)
     await http1.run(guarded(BASIC))
     reply = await http1.ask("/", ALICE)
     assert (reply.status, reply.fields["retry-after"]) == (429, "1")

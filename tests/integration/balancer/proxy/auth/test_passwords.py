@@ -177,7 +177,10 @@ async def test_a_cancelled_wait_gets_no_verdict_and_costs_no_hash(site, hashes):
     assert len(hashes) == 1
 
 
-async def test_guessing_gets_only_its_share_and_keeps_no_user_out(site, hashes, caplog):
+async def test_guessing_gets_only_its_share_and_keeps_no_user_out(
+    site, hashes, caplog, monkeypatch
+):
+    monkeypatch.setattr(passwords, "WAITING_MAX", 1024)
     await site.log_in("ada", "secret")
     began = now_s()
     with caplog.at_level(logging.WARNING):
@@ -217,20 +220,21 @@ async def test_a_user_overtakes_a_guesser_behind_the_same_address(site, hashes):
 
 
 async def test_a_whole_company_can_log_in_at_once_from_one_address(site, hashes):
-    names = [f"user{number}" for number in range(1000)]
+    names = [f"user{number}" for number in range(3000)]
     site.write(b"".join(sha1_line(name, name) for name in names))
     verdicts = await asyncio.gather(*(site.log_in(name, name) for name in names))
     assert set(verdicts) == {Verdict.ADMITTED}
-    assert len(hashes) == 1000
+    assert len(hashes) == 3000
 
 
-async def test_a_login_that_waits_too_long_is_refused(site, hashes, monkeypatch, caplog):
-    monkeypatch.setattr(passwords, "GUESSING_SHARE", 0.001)
+async def test_a_right_password_waits_for_as_long_as_it_takes(site, hashes, monkeypatch):
+    monkeypatch.setattr(passwords, "GUESSING_SHARE", 0.001)  # the next hash is due in 90 s
     assert await site.log_in("ada", "guess") is Verdict.WRONG
-    monkeypatch.setattr(passwords, "WAIT_MAX_S", 0.05)
-    assert await site.log_in("ada", "another guess") is Verdict.BUSY
-    assert [record.limit for record in caplog.records] == ["password_timeout"]
-    assert len(hashes) == 1
+    loop = asyncio.get_running_loop()
+    login = site.log_in("bob", "hunter2", 1)
+    later_s = loop.time() + 100
+    monkeypatch.setattr(loop, "time", lambda: later_s)
+    assert await login is Verdict.ADMITTED
 
 
 @pytest.mark.slow
