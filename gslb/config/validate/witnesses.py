@@ -1,6 +1,7 @@
 """Checks that a manual failback has decided on witnesses, and that they can reach each edge."""
 
 from collections.abc import Iterator, Mapping
+from ipaddress import ip_address
 
 from gslb.config.compile.witness_zones import edge_addresses, witness_origins
 from gslb.config.files.yaml_reader import Document
@@ -59,7 +60,18 @@ def _errors(config: Config) -> Iterator[tuple[str, str]]:
         yield f"witnesses work with at most {EDGES_MAX} edges", "write []"
         return
 
-    for edge, addresses in edge_addresses(config).items():
+    by_edge = edge_addresses(config)
+    own = {address for region in config.regions.values() for address in region.addresses}
+    own.update(*by_edge.values())
+    is_local = any(ip_address(address).is_loopback for address in own)  # as in a local drill
+    for host, _ in witnesses:
+        if host in own or (ip_address(host).is_loopback and not is_local):
+            yield (
+                f"the witness {host} is inside one of the sites, so it can't tell if that is cut off",
+                "list a resolver outside all sites",
+            )
+
+    for edge, addresses in by_edge.items():
         if not addresses:
             yield (
                 f"witnesses need an address that only {edge} has, and none is known",

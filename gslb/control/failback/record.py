@@ -265,13 +265,17 @@ class _Step:
         is_unknown = name in self._seen.never_reached
         was_seen_lost = before.was_seen_lost if is_unknown else loss is not None
         if loss is not None and not was_seen_lost:
-            return RegionRecord(Stage.NEVER_REACHED, doubt=doubt_after_start(loss))
+            has_standby = len(self.regions) - len(self._held) > 1  # else a drain is no remedy
+            doubt = doubt_after_start(loss) if has_standby else None
+            return RegionRecord(Stage.NEVER_REACHED, doubt=doubt)
         states = {one: self._state(one) for one in self.regions}
         delay_s = self._service.failover_delay_s
         if states[name] is State.DRAINING:
             delay_s = max(delay_s, SELF_DRAIN_S)
         timer = before.timer.advanced(loss.failing_since if loss else None, delay_s, now)
         if loss is None:
+            if before.stage is Stage.UNPROVEN or before.disputed_at > -math.inf:
+                timer = FailureTimer()  # probably a link has failed, which isn't the region's fault
             is_outranked = states[name] is State.UNKNOWN and State.UP in states.values()
             stage = Stage.UNCHECKED if is_outranked else Stage.SERVING
             return RegionRecord(stage, timer, was_seen_lost=was_seen_lost)

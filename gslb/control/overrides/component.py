@@ -265,8 +265,8 @@ class OverrideControl(Component):
                 stamp=self.overrides.successor(epoch) if epoch else self.overrides.tick(now_ms),
                 since_ms=now_ms,
             )
-            why = "its override expires, but " if epoch else ""
-            text = f"{target} is held for manual failback: {why}it gets no clients until `gslb undrain`"
+            why = ", although its override expires" if epoch else ""
+            text = f"{target} gets no clients until `gslb undrain`{why}"
             self._add_automatic(hold, text)
         if epochs:
             self._save()

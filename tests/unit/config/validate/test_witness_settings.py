@@ -53,6 +53,8 @@ def test_an_empty_list_is_enough_and_changes_no_zone(tmp_path):
         (EDGE_1, 'paris: {dns: {listen: ["192.0.2.7:5300"]}}', "an address that only paris has"),
         ('"[2001:db8::1]:5353"', "203.0.113.1", "listed twice"),
         ("203.0.113.1,", "203.0.113.1," * WITNESSES_MAX, "is too long"),
+        ("203.0.113.1", "127.0.0.53", "inside one of the sites"),
+        (EDGE_1, "edge-1: {dns: {public_addresses: [203.0.113.1]}}", "inside one of the sites"),
         ("203.0.113.1", "resolver.example.net", "resolver.example.net"),
         ("name: blog", "name: a.gslb-retry-edge-1", "a name that the witnesses need"),
         ("zones:\n", f"zones:\n  {'a.' * 115}org: {{nameservers: {{a.net.: []}}}}\n", "too long"),

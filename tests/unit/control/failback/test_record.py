@@ -117,6 +117,14 @@ def test_a_broken_link_does_not_use_up_the_delay_of_a_later_failure(link_down_s)
     assert edge.look(1, eu="down") == ["eu"]
 
 
+@pytest.mark.parametrize(("evidence", "link_down_s"), [(DISPUTED, 20), (ALONE, 60)])
+def test_a_link_that_was_broken_does_not_shorten_the_next_delay(evidence, link_down_s):
+    edge = running(DELAYED)
+    watch(edge, link_down_s, eu="down", evidence={"eu": evidence})
+    watch(edge, 10)
+    assert watch(edge, 24, eu="down") == []
+
+
 def test_doubt_does_not_bring_back_clients_that_have_moved():
     edge = running()
     edge.look(eu="down")
