@@ -131,7 +131,7 @@ def test_a_manual_failback_with_witnesses_fails_over_in_a_drill_without_redis(bo
     settings.pop("state", None)
     settings["secrets"] = settings.get("secrets", {}) | {"cluster": {"file": "cluster.key"}}
     settings["probe"] = settings.get("probe", {}) | {"witnesses": [f"{OUTSIDE}:{free_port()}"]}
-    settings["edges"] = {"edge-1": {"dns": {"public_addresses": ["192.0.2.53"]}}}
+    settings["edges"] = {"edge-1": {"dns": {"public_addresses": ["127.0.0.2"]}}}
     settings["services"]["www.example.com"] |= {
         "steering": [{"failover": {"order": ["eu-west", "us-east"]}}],
         "failback": "manual",

@@ -64,8 +64,8 @@ def _errors(config: Config) -> Iterator[tuple[str, str]]:
     own = {address for region in config.regions.values() for address in region.addresses}
     own.update(*by_edge.values())
     is_local = any(ip_address(address).is_loopback for address in own)  # as in a local drill
-    for host, _ in witnesses:
-        if host in own or (ip_address(host).is_loopback and not is_local):
+    for host, _ in () if is_local else witnesses:
+        if host in own or ip_address(host).is_loopback:
             yield (
                 f"the witness {host} is inside one of the sites, so it can't tell if that is cut off",
                 "list a resolver outside all sites",
