@@ -136,7 +136,8 @@ async def test_each_action_and_its_undo_with_other_overrides_present(sandbox, pa
         text = await page.shows("The override is active|still gets")
         assert action != "up" or "still gets" not in text, "no client is meant to leave"
         assert actions(sandbox) == expected, case
-        assert essentials(sandbox) != before, case
+        # A second drain keeps the reason and the later end of the first.
+        assert essentials(sandbox) != before or existing == ("drain",), case
         await page.click("Undo")
         await page.shows("Undone")
         assert essentials(sandbox) == before, case

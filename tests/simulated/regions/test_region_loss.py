@@ -7,6 +7,7 @@ import re
 
 import pytest
 
+from gslb.control.failback.proof import SETTLED_S
 from gslb.store.directory import StateDirectory
 from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
@@ -121,7 +122,7 @@ def test_with_manual_failback_a_region_waits_for_the_operator(new_cluster):
     cluster.file("dublin.yaml").add("failback", "manual")
     start(cluster)
     cluster.kill("dublin")
-    cluster.until(lambda: destinations(cluster) == {"virginia"}, FAILOVER_S)
+    cluster.until(lambda: destinations(cluster) == {"virginia"}, FAILOVER_S + SETTLED_S + 2)
     cluster.start("dublin")
     alert = "override_stale", "dublin failback"
     cluster.until(lambda: cluster.alerts().get(alert) == "firing", within_s=20)

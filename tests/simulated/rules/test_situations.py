@@ -117,6 +117,8 @@ def test_a_search_draws_all_rows_but_the_known_ones_in_other_clusters():
         assert disturbances.parse(str(scenario)) == scenario
         assert (scenario.fault, scenario.is_served) == (row.scenario.fault, row.scenario.is_served)
     served = [one for one in scenarios if disturbances.terms_of(one).served]
-    assert {one.fault for one in served} == {Fault.SLOW, *LATE_STARTS} - {Fault.FIREWALL}
+    assert {one.fault for one in served} == {Fault.SLOW, Fault.LINK, *LATE_STARTS} - {
+        Fault.FIREWALL
+    }
     assert {one.nodes for one in served} == {1, 2}
     assert {one.manual for one in served} == {False, True}

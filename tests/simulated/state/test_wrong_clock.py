@@ -66,7 +66,7 @@ def assert_drain_ends_at(cluster, end_s):
 
 def drain(cluster, duration_s, on="edge-1"):
     """Drain dublin, and return the time at which the drain should end."""
-    cluster.output("drain", "dublin", "--for", f"{duration_s}s", on=on)
+    cluster.output("drain", "dublin", "--break-glass", "--for", f"{duration_s}s", on=on)
     end_s = clock.elapsed_s + duration_s
     cluster.wait(SPREAD_S)
     return end_s

@@ -41,6 +41,7 @@ BY_NO_CLIENT = {
     "region_down", "service_down", "region_held", "no_leader", "several_leaders", "address_down",
     "health_uncertain", "override_stale", "servers_down", "check_redirected", "standby_down",
     "discovery_failing", "node_unreachable", "node_missing", "name_server_unreachable",
+    "witness_failing",
     "node_differs", "host_refused", "mass_failure", "target_unresolved", "dnssec_failed",
     "store_unreachable", "store_distant", "invalid_signature", "clock_skew", "watcher_down",
     "claims_unready", "claims_invalid", "delegation", "dnssec_ds", "certificate_renewal",

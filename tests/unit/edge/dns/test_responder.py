@@ -995,9 +995,8 @@ def _embedding(rng: random.Random) -> int:
     )
 
 
-def test_aaaa_is_empty_only_while_a_region_without_ipv6_is_the_best(tools):
+def test_aaaa_is_empty_only_while_all_regions_with_ipv6_are_down_and_another_is_not(tools):
     """Negatives never depend on the client."""
-    ranks = {State.UP: 0, State.UNKNOWN: 0, State.DRAINING: 1, State.DOWN: 2}
     # the first has none
     service = Service("www.example.com", (tools.AP, tools.EU, tools.US), (Nearest(),))
     for states in itertools.product(State, repeat=3):
@@ -1008,7 +1007,7 @@ def test_aaaa_is_empty_only_while_a_region_without_ipv6_is_the_best(tools):
             }
         )
         responder = tools.make(service, status=status).responder
-        *with_ipv6, without = (ranks[state] for state in states)
+        *with_ipv6, without = (state is State.DOWN for state in states)
         for net in (DE, US, IN):
             answer = tools.ask(responder, "www.example.com", "AAAA", **tools.subnet(net))
             assert bool(tools.addresses(answer)) == (min(with_ipv6) <= without)
