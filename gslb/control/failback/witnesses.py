@@ -21,6 +21,7 @@ import secrets
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import cast
 
 from gslb.common.json_documents import JsonObject
@@ -139,7 +140,6 @@ class Witnesses(Component):
         self._overrides = overrides
         self._evaluate = evaluate
         self._own = AnswerBuilder(context.node, signer)
-        self._session = secrets.token_bytes(SESSION_BYTES)
         self._position = 0  # of this edge in `_edges`
         self._numbers = itertools.count()
         self._edges: dict[str, _Edge] = {}  # none without a manual failback
@@ -165,6 +165,10 @@ class Witnesses(Component):
             for name, edge in self._edges.items()
             if name != self._context.node
         )
+
+    @cached_property
+    def _session(self) -> bytes:
+        return secrets.token_bytes(SESSION_BYTES)
 
     @property
     def _witnesses(self) -> tuple[Witness, ...]:

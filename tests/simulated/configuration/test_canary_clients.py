@@ -271,7 +271,8 @@ def test_a_node_that_catches_up_does_not_undo_an_effect_that_was_confirmed(new_c
 
 def guard_paths(cluster, *paths, rest=None):
     for region in cluster.topology.regions:
-        routes = [{"match": {"path": path}, "pool": "web", **DENY} for path in paths]
+        matches = ({"path": [path.removesuffix("/*"), path]} for path in paths)
+        routes = [{"match": match, "pool": "web", **DENY} for match in matches]
         routes.append({"match": {}, "pool": "web", **(rest or {})})
         cluster.file(f"{region}.yaml").set("balancer/routes", routes)
 
@@ -285,7 +286,7 @@ def finding_names(result):
 def test_accepting_a_new_guard_leaves_the_rest_of_the_service_watched(new_cluster, networks):
     crowd = replace(DUBLIN, networks=networks, paths=("/", "/admin/users"))
     cluster = visit(prepare(new_cluster, region_count=1), crowd)
-    names = [f"{FINDING}/admin/*", f"{FINDING}/staff/*"]
+    names = [f"{FINDING}{path}" for path in ("/admin", "/admin/*", "/staff", "/staff/*")]
     guard_paths(cluster, "/admin/*", "/staff/*")
     assert finding_names(apply(cluster, exit_code=1)) == names
 

@@ -75,6 +75,7 @@ HISTORIES = {
     # Age never discards these, because a node that was off could bring back something older.
     "Overrides.entries": TOMBSTONES_MAX,
     "OverrideControl._report_cache": 2,  # two copies of those entries
+    "EdgeHolds._orders_inputs": 2 * TOMBSTONES_MAX,  # those entries, and which are active
     "the value overrides": TOMBSTONES_MAX,
     "the file overrides: overrides": TOMBSTONES_MAX,
     "RegistryCopy._map": replication.TOMBSTONES_MAX,
