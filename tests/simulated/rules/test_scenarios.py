@@ -12,7 +12,15 @@ import pytest
 from gslb.config.schema.services import FAILOVER_DELAY_S
 from tests.simulation.invariant_steering import stall_s
 from tests.simulation.invariants import violations
-from tests.simulation.scenario import EXPIRES, SKIP_CANARY, Action, Feature, Scenario, Step
+from tests.simulation.scenario import (
+    EXPIRES,
+    SKIP_CANARY,
+    Action,
+    Feature,
+    Scenario,
+    Step,
+    generate,
+)
 from tests.simulation.simulation import Simulation
 from tests.simulation.topology import Topology
 from tests.simulation.trace import LEADER, MANUAL, NEAREST
@@ -188,3 +196,11 @@ def test_a_region_without_servers_is_preferred_to_one_that_is_drained_and_off(ne
     trace = play(new_cluster, drained, off, *no_servers)
     during = (one for one in trace.answers if drained.at_s + 1 < one.at_s < off.until_s)
     assert {answer.regions for answer in during} == {("virginia",)}
+
+
+@pytest.mark.long
+@pytest.mark.xfail(strict=True, reason="the status says `ok` while the region doesn't respond")
+def test_the_status_does_not_call_a_region_healthy_whose_only_node_crawls(new_cluster):
+    scenario = generate(25)
+    trace = Simulation(scenario, new_cluster(scenario.seed, **asdict(scenario.topology))).run()
+    assert violations(scenario, trace) == []
