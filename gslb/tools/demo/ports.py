@@ -1,11 +1,13 @@
 """Finds and waits for loopback ports, for the demo, its scaling driver and drills."""
 
+import atexit
 import contextlib
 import random
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Container
+from collections import deque
+from collections.abc import Callable
 from pathlib import Path
 
 from gslb.errors import NodeError
@@ -13,10 +15,13 @@ from gslb.errors import NodeError
 LOWEST = 10_240
 TRIES_MAX = 200
 POLL_S = 0.02
+RESERVED_MAX = 500  # the older ones are bound by then, and each takes a file descriptor
+
+_reservations = deque[socket.socket]()
 
 
-def free_port(except_for: Container[int] = ()) -> int:
-    """Find a free TCP port on loopback, outside the ephemeral port range.
+def free_port() -> int:
+    """Find and reserve a free TCP port on loopback, outside the ephemeral port range.
 
     A port that the kernel selects (by binding to port 0) is in that range, so an outgoing
     connection could take it before the server binds it.
@@ -33,9 +38,36 @@ def free_port(except_for: Container[int] = ()) -> int:
     for port in random.sample(range(LOWEST, highest), TRIES_MAX):
         with contextlib.suppress(OSError), socket.socket() as probe:
             probe.bind(("127.0.0.1", port))
-            if port not in except_for:
-                return port
+            reserve(port)
+            return port
     raise NodeError(f"no free port between {LOWEST} and {highest} on loopback")
+
+
+def reserve(port: int) -> None:
+    """Keep `free_port` in all processes of this host from choosing a port, while this one runs.
+
+    A port looks free until its server has started, and while a drill has killed that. So the claim
+    is an abstract Unix socket, which is no file, and vanishes with its process.
+
+    Raises:
+        OSError: If the port is reserved already.
+    """
+    claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    try:
+        claim.bind(f"\0gslb-port-{port}")
+    except OSError:
+        claim.close()
+        raise
+    _reservations.append(claim)
+    if len(_reservations) > RESERVED_MAX:
+        _reservations.popleft().close()
+
+
+@atexit.register
+def _release_reservations() -> None:
+    """Python would otherwise warn about each open socket."""
+    while _reservations:
+        _reservations.pop().close()
 
 
 def wait_until_listening(

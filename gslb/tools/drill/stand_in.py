@@ -63,13 +63,12 @@ class StandIn:
     def __init__(self, config: Config, texts: ConfigTexts) -> None:
         self._config = config
         self._texts = texts
-        self._used_ports: set[int] = set()
         self._addresses = {
             name: str(NAME_SERVER + number) for number, name in enumerate(config.regions, 1)
         }
         self.has_store = bool(config.state.redis)
         self.ports = {
-            name: RegionPorts(self._port(), self._port(), self._port()) for name in config.regions
+            name: RegionPorts(free_port(), free_port(), free_port()) for name in config.regions
         }
 
     def write(self, directory: Path, *, with_spillover: bool = True) -> None:
@@ -92,13 +91,8 @@ class StandIn:
                         service["spillover"] = "off"
                 (directory / name).write_text(json.dumps(content, indent=2))
 
-    def _port(self) -> int:
-        port = free_port(except_for=self._used_ports)
-        self._used_ports.add(port)
-        return port
-
     def _listen(self) -> str:
-        return f"{LOOPBACK}:{self._port()}"
+        return f"{LOOPBACK}:{free_port()}"
 
     def _cluster(self, real: JsonObject) -> JsonObject:
         config = self._config
@@ -173,7 +167,7 @@ class StandIn:
         count = min(len(expand(real, PoolSection).get("servers", ())) or 1, SERVERS_MAX)
         health = real.get("health")
         return _only(POOL, real) | {
-            "servers": [{"host": LOOPBACK, "port": self._port()} for _ in range(count)],
+            "servers": [{"host": LOOPBACK, "port": free_port()} for _ in range(count)],
             "health": "none" if health == "none" else _check(health),
             "retries": _only(RETRIES, real.get("retries")),
         }

@@ -1,13 +1,12 @@
 """A copy of the sample configuration on free loopback ports, and gslb's real commands to run it.
 
-Ports are below the kernel's ephemeral range, with a range for each process of pytest. An abstract Unix socket, which
-is no file, reserves each port while the test process runs: with SO_REUSEPORT, two test runs could share it unnoticed.
+Ports are below the kernel's ephemeral range, with a range for each process of pytest. Each is reserved as those of
+drills are: with SO_REUSEPORT, two test runs could share it unnoticed.
 
 Workers apply a change a moment after their control process has reported it. `Sandbox.status` and
 `Sandbox.gslb` return only after that moment, so that a test can query a worker next.
 """
 
-import atexit
 import contextlib
 import http.client
 import itertools
@@ -19,7 +18,6 @@ import socket
 import subprocess
 import sys
 import time
-from collections import deque
 from collections.abc import Callable, Iterator
 from functools import cache
 from pathlib import Path
@@ -33,6 +31,7 @@ from gslb.config.compile.plan import edge_settings
 from gslb.config.load import load
 from gslb.tools.demo.clients import HttpReply, NoAnswer, get, query_dns
 from gslb.tools.demo.cluster import Cluster
+from gslb.tools.demo.ports import reserve
 from tests.support.clocks.wrong_clock import with_clock_site
 from tests.support.clusters.constants import NO_GRADUAL_RETURN, constants_environment
 from tests.support.clusters.fork_server import ForkedProcess, ForkServer
@@ -51,9 +50,6 @@ _PORTS_PER_WORKER = 2800
 # A node isn't up yet, or what is looked for isn't there yet.
 _NOT_YET = NoAnswer, OSError, KeyError, StopIteration, json.JSONDecodeError, dns.exception.Timeout
 
-_reserved = deque[socket.socket]()
-_RESERVED_MAX = 500  # a port that is in use can't be bound anyway
-
 
 @cache
 def _ports() -> Iterator[int]:
@@ -67,7 +63,7 @@ def free_port() -> int:
     for port in itertools.islice(_ports(), _PORTS_PER_WORKER):
         with contextlib.ExitStack() as stack:
             try:
-                _reserve(port)
+                reserve(port)
                 for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
                     stack.enter_context(_dual_stack_socket(kind)).bind(("", port))
             except OSError:
@@ -82,26 +78,6 @@ def _dual_stack_socket(kind: socket.SocketKind) -> socket.socket:
     sock = socket.socket(socket.AF_INET6, kind)
     sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
     return sock
-
-
-def _reserve(port: int) -> None:
-    """Reserves `port` against other test runs on this machine. Raises OSError if one has it."""
-    name = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-    try:
-        name.bind(f"\0gslb-test-port-{port}")
-    except OSError:
-        name.close()
-        raise
-    _reserved.append(name)
-    if len(_reserved) > _RESERVED_MAX:
-        _reserved.popleft().close()
-
-
-@atexit.register
-def _release_ports() -> None:
-    """Python would otherwise warn about each reservation, with thousands of lines after the tests."""
-    while _reserved:
-        _reserved.pop().close()
 
 
 def patience() -> float:
