@@ -64,7 +64,7 @@ class Plan:
         query_log: For an edge's DNS server.
         dns_rate_limit_bytes: An edge's `dns.rate_limit`.
         witness_zones: The zones that only this edge serves, if there are witnesses.
-        witness_keys: See edge/dns/witness_queries.py. The first one is for this edge's own queries.
+        witness_keys: See edge/dns/witness_queries.py. An edge accepts queries with any.
         counters: The slot of each metric series; see common/telemetry.py.
     """
 
@@ -259,6 +259,8 @@ class Status:
             own. The one that served last is at the end.
         standbys: For each service with a manual failback, the regions that get none of its clients
             because others have them.
+        may_be_held: The services that this node doesn't serve, because it may have missed a hold
+            (control/failback/missed_holds.py).
         forwards_without_hold: The services with a manual failback whose requests may leave this
             region because the edges must have held it, which it can't learn without Redis.
         geo_missing: Whether the configured GeoIP database is unreadable, with no older copy.
@@ -288,7 +290,7 @@ class Status:
             (health/regions/serving.py). Unlike with `draining`, it forwards none to another region.
         awaits_servers: Whether this node has just started, and may lack the changes of servers that the
             other nodes of its region know. It serves, but isn't ready.
-        start_wait: Set if this node may have missed a revision. The front door reads it, too.
+        start_wait: Set if this node may have missed a revision or a hold. The front door reads it, too.
         stale: Whether the states of the regions are only the last known ones.
         pool_spillover: The pools of this node that have failed or slow requests, or spill over.
         full_regions: For the pools of this node, the other regions that have no room for spillover.
@@ -318,6 +320,7 @@ class Status:
     leaders: Mapping[str, Leadership] = field(default_factory=dict)
     held: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     standbys: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    may_be_held: frozenset[str] = frozenset()
     forwards_without_hold: frozenset[str] = frozenset()
     geo_missing: bool = False
     spillover_key: int = field(default=0, repr=False)

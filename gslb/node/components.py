@@ -231,6 +231,7 @@ class Components:
             self.drain,
             self._server_waits,
             self.overrides,
+            self.witnesses,
             self.failback,
             self._override_api,
             self.pauses,
@@ -290,7 +291,6 @@ class Components:
         """Return the components that only edges have, or only region nodes."""
         if self._discovery is None or self._registry is None or self._scaler is None:
             return [
-                self.witnesses,
                 ClientMoves(self.plans, self._publisher),
                 self.plans.recent,
                 FloodControl(self._context, self._publisher),
@@ -380,6 +380,7 @@ class Components:
         plans = self.plans
         members = self.members
         evaluate = self.evidence_changed.send
+        is_cold_start = not (restarts or context.old_workers)
 
         self.overrides = OverrideControl(
             context,
@@ -390,7 +391,7 @@ class Components:
             failing_checks=lambda: self.regions.failing() | self.servers.health.failing(),
         )
         self.witnesses = Witnesses(
-            context, plans, publisher, self.store.signer, self.overrides, evaluate
+            context, plans, publisher, members, self.store.signer, self.overrides, evaluate
         )
         self.failback = FailbackMonitor(
             context,
@@ -401,6 +402,7 @@ class Components:
             checks=self.services.health,
             servers=self.servers,
             witnesses=self.witnesses,
+            is_cold_start=is_cold_start,
         )
         self.what_if = WhatIf(
             plans,
@@ -446,7 +448,6 @@ class Components:
             evaluate,
         )
         self.dnssec_keys.signing = self.signing
-        is_cold_start = not (restarts or context.old_workers)
         self.start_wait = StartWaitControl(
             context,
             plans,

@@ -96,7 +96,7 @@ class StatusEvaluator:
         components = self._components
         regions = components.regions
         began = time.monotonic()
-        while components.failback.may_miss_holds(began, time.monotonic()):
+        while components.failback.catch_up.is_listening(time.monotonic()):
             await asyncio.sleep(FIRST_ROUND_POLL_S)
         while not (regions.health.restored or regions.complete()):
             if time.monotonic() >= began + FIRST_PROBES_S:

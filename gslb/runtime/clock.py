@@ -6,6 +6,7 @@ and files with times also contain the time of the writer's clock: the reader com
 is left, and counts that on its own clock.
 """
 
+import math
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -74,6 +75,12 @@ class NodeClock:
 def has_rebooted(saved: Mapping[str, object]) -> bool:
     """Return whether a file with a `mark` is from an earlier boot of the host."""
     return from_json(ClockMark, saved.get("clock")).boot != boot_id()
+
+
+def age_s(saved: Mapping[str, object]) -> float:
+    """Return the age of a file with a `mark`; infinite after a reboot, which no clock is sure to span."""
+    mark = from_json(ClockMark, saved.get("clock"))
+    return time.monotonic() - mark.monotonic_s if mark.boot == boot_id() else math.inf
 
 
 def boot_id() -> str:

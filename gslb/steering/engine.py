@@ -639,8 +639,8 @@ def destination_key(status: Status) -> tuple[object, ...]:
         for statuses in (status.regions.items(), status.services.items())
     )
     leaders = {name: (one.region, one.is_cut_off) for name, one in status.leaders.items()}
-    others = status.last_resort, status.addresses, status.held, status.geo_missing
-    return regions, services, leaders, status.spillover_key, *others
+    others = status.last_resort, status.addresses, status.held, status.may_be_held
+    return regions, services, leaders, status.spillover_key, status.geo_missing, *others
 
 
 def steering_key(status: Status) -> tuple[object, ...]:

@@ -100,8 +100,12 @@ def without_held(
 ) -> Restriction | None:
     """Return `restricted` without the regions that are held for manual failback; None if none are.
 
-    If all regions that could serve the client are held, the one that served last remains.
+    If all regions that could serve the client are held, the one that served last remains. No region
+    remains while this node may have missed a hold. A resolver then asks another edge.
     """
+    if service.name in status.may_be_held:
+        reason = "this node was away, and doesn't know yet which regions are held"
+        return Restriction(frozenset(), "failback", reason, may_change=True)
     held = status.held.get(service.name)
     if not held:
         return None

@@ -81,6 +81,7 @@ StateFileName = Literal[
     "known-resolvers",
     "leaders",
     "serving",
+    "contact",
     "certificates",
     "acme",
     "dnssec-keys",

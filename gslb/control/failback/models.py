@@ -1,4 +1,4 @@
-"""What edges save of a manual failback, and what nodes report of it."""
+"""What nodes save and report of a manual failback."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -16,6 +16,7 @@ from gslb.common.report_fields import (
     UnixMilliseconds,
     declare_field,
 )
+from gslb.control.failback.missed_holds import Knowledge
 from gslb.health.overrides import Target
 
 FAILING_MAX = 1000  # the failing services with a manual failback in one report
@@ -44,6 +45,19 @@ class SavedServing:
     unproven: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class SavedContact:
+    """The state file `contact`, without its time. See catch_up.py.
+
+    Attributes:
+        edges: The other edges that the node has heard.
+        is_in_doubt: Whether it may have missed a hold.
+    """
+
+    edges: tuple[str, ...] = ()
+    is_in_doubt: bool = False
+
+
 class LostPool(NamedTuple):
     """The pool that a service has lost most recently, and whether it has no other left."""
 
@@ -59,6 +73,10 @@ FAILOVERS: ReportField[Mapping[str, int]] = declare_field(
     Annotated[Mapping[Target, Count], Entries(FAILING_MAX)],
     default={},
     from_any_region=False,
+)
+# It is sent only while a node isn't sure.
+KNOWLEDGE: ReportField[Knowledge] = declare_field(
+    "knowledge_of_holds", Knowledge, default=Knowledge.SURE, from_any_region=True
 )
 # The services with a manual failback that lack servers at a region node: see lost_pools.py.
 LOST_POOLS: ReportField[tuple[LostPool, ...]] = declare_field(

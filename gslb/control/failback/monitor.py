@@ -8,12 +8,15 @@ from itertools import islice
 from gslb.common.events import emit
 from gslb.common.text import some_names
 from gslb.control.cluster.members import Members
+from gslb.control.failback.catch_up import CatchUp
 from gslb.control.failback.edge_holds import EdgeHolds
 from gslb.control.failback.losses import Losses
 from gslb.control.failback.lost_pools import lost_at_all_nodes, without_pools
-from gslb.control.failback.models import FAILING_MAX, FAILOVERS, LOST_POOLS, LostPool
+from gslb.control.failback.missed_holds import Knowledge
+from gslb.control.failback.models import FAILING_MAX, FAILOVERS, KNOWLEDGE, LOST_POOLS, LostPool
 from gslb.control.failback.problems import (
     failback_pending,
+    holds_unknown,
     new_holds,
     only_held_left,
     partly_served,
@@ -32,13 +35,10 @@ from gslb.health.overrides import without_covered_holds
 from gslb.health.regions.region_reports import FRESH_S
 from gslb.health.services.service_view import ServiceHealth
 from gslb.model import OverrideTarget, Plan, RegionStatus, Service, Status
-from gslb.model.identifiers import NodeId
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.steering.standbys import standbys_of
-
-START_WAIT_MAX_S = 10.0  # see `may_miss_holds`; the supervisor allows twice that for a start
 
 log = logging.getLogger("gslb.control")
 
@@ -60,6 +60,7 @@ class FailbackMonitor(Component):
         checks: ServiceHealth,
         servers: ServerMonitor,
         witnesses: Witnesses,
+        is_cold_start: bool,
     ) -> None:
         self._context = context
         self._plans = plans
@@ -70,6 +71,9 @@ class FailbackMonitor(Component):
         losses = Losses(context, plans, members, regions, checks, witnesses)
         self._edge = EdgeHolds(context, overrides, losses, witnesses)
         self._region = RegionFailback(context, plans, members, regions.health, servers)
+        self.catch_up = CatchUp(
+            context, plans, members, overrides, witnesses, is_cold_start=is_cold_start
+        )
         self._is_edge = context.role == "edge"
         self._services: list[Service] = []
         self._lost_pools: dict[tuple[str, str], LostPool] = {}  # by service and other region
@@ -77,26 +81,12 @@ class FailbackMonitor(Component):
 
     def configure(self, plan: Plan) -> None:
         self._services = manual_services(plan.services.values())
+        self.catch_up.configure(self._services)
         if self._is_edge:
             self._edge.configure(plan)
 
-    def may_miss_holds(self, started_at: float, now: float) -> bool:
-        """Whether an edge that has just started should listen to the others before it answers.
-
-        Its saved state is from before it went away, perhaps together with the region.
-        """
-        members = self._members
-        if not self._services or now - started_at >= START_WAIT_MAX_S:
-            return False
-        heard = {
-            NodeId.parse(member.node).name
-            for member in members.of_region("", now)
-            if member.has_values and not member.missing_since
-        }
-        edges = self._plans.config.edges.keys()
-        if edges and edges <= {*heard, NodeId.parse(members.node).name}:
-            return False
-        return members.is_discovering(started_at, now) or not self._witnesses.is_first_round_over
+    async def stop(self) -> None:
+        self.catch_up.save()
 
     # Evaluation
 
@@ -112,6 +102,7 @@ class FailbackMonitor(Component):
             The facts with patience and with the present overrides, which the caller must resolve
             before it publishes a Status. None if there is no patience, and no override has changed.
         """
+        self.catch_up.evaluate(status, now)
         at_edges = self._failovers_at_edges(status, now)
         if self._is_edge:
             self._edge.evaluate(
@@ -129,6 +120,7 @@ class FailbackMonitor(Component):
         else:
             self._region.evaluate(self._services, status, now)
             self._failovers_in_s = at_edges
+            self._witnesses.is_urgent = self._region.expects_news
             kept = set(at_edges)
         overrides = self._overrides.active()
         if not kept and overrides == facts.overrides:
@@ -179,6 +171,8 @@ class FailbackMonitor(Component):
         return replace(
             status,
             failovers_in_s=self._failovers_in_s,
+            may_be_held=frozenset(self.catch_up.possibly_held),
+            start_wait=self.catch_up.start_wait or status.start_wait,
             forwards_without_hold=self._region.unheld_forwards,
             standbys={service.name: standbys_of(service, status) for service in self._services},
         )
@@ -192,11 +186,16 @@ class FailbackMonitor(Component):
         report: dict[str, object] = {}
         if self._is_edge and self._failovers_in_s:
             report[FAILOVERS.name] = dict(islice(self._failovers_in_s.items(), FAILING_MAX))
+        if self.catch_up.knowledge is not Knowledge.SURE:
+            report[KNOWLEDGE.name] = self.catch_up.knowledge.value
         if self._region.lost_pools:
             report[LOST_POOLS.name] = [list(row) for row in self._region.lost_pools]
         return report
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
+        wait = self.catch_up.start_wait
+        if wait is None or snapshot.now >= wait.until:
+            yield from holds_unknown(self.catch_up.possibly_held)
         if self._is_edge:
             active = without_covered_holds(self._overrides.active())
             yield from new_holds(active)

@@ -87,6 +87,25 @@ def unproven_losses(doubts: Mapping[str, Doubt], status: Status) -> Iterator[Pro
         yield Problem("mass_failure", subject, headline, details, since=doubt.since)
 
 
+def holds_unknown(possibly_held: Mapping[str, Sequence[str]]) -> Iterator[Problem]:
+    """Page once for each region that a node keeps clients from, because it may have missed a hold."""
+    by_region: dict[str, list[str]] = {}
+    for service, regions in possibly_held.items():
+        for region in regions:
+            by_region.setdefault(region, []).append(service)
+    for region, names in by_region.items():
+        headline = f"The clients of {some_names(names)} are refused, because {region} may be held"
+        details = (
+            "since an absence, {nodes} can't reach a node that knows",
+            f"if the data of {region} is up to date, run `gslb undrain {region}` on that host",
+            "otherwise repair the link or Redis",
+        )
+        # The subject belongs to no region, so that `region_down` doesn't hide the problem.
+        yield Problem(
+            "service_down", Subject(aspect=f"absence {region}"), headline, details, "page"
+        )
+
+
 def only_held_left(
     services: Iterable[Service], active: Sequence[Override], status: Status
 ) -> Iterator[Problem]:

@@ -1,7 +1,7 @@
 """What a region node does for a manual failback: it reports its lost pools, and waits for a hold.
 
-Rule 34 has one exception here. A region's only node can't learn of a hold without Redis. It forwards
-requests anyway, but only while the edges' probes find it without servers, and only after that has
+Rule 34 has one exception here. A region's only node can't learn of a hold without Redis or witnesses.
+It forwards requests anyway, but only while the edges' probes find it without servers, and only after that has
 lasted for the whole `failover_delay`.
 """
 
@@ -28,6 +28,7 @@ class RegionFailback:
     Attributes:
         lost_pools: The node's report.
         unheld_forwards: `Status.forwards_without_hold`.
+        expects_news: Whether a hold of this region may begin or end at any moment.
     """
 
     def __init__(
@@ -48,11 +49,14 @@ class RegionFailback:
         self._edge_probed_at = -math.inf
         self.lost_pools: tuple[LostPool, ...] = ()
         self.unheld_forwards: frozenset[str] = frozenset()
+        self.expects_news = False
 
     def evaluate(self, services: Sequence[Service], status: Status, now: float) -> None:
         """`services` are those with a manual failback."""
         self._report_lost_pools(services, status, now)
         self.unheld_forwards = self._find_unheld_forwards(services, status, now)
+        is_held = any(self._context.region in regions for regions in status.held.values())
+        self.expects_news = is_held or bool(self.lost_pools)
 
     def _report_lost_pools(self, services: Sequence[Service], status: Status, now: float) -> None:
         reported_ms = {row.pool: row.since_ms for row in self.lost_pools}

@@ -20,6 +20,7 @@ from pydantic import Strict, StringConstraints
 
 from gslb.common.json_documents import JsonObject
 from gslb.common.report_fields import ReportType, Row, UnixMilliseconds
+from gslb.control.failback.missed_holds import Knowledge
 from gslb.edge.dns.witness_queries import DOCUMENT_ID_BYTES, SUMMARY, WitnessQuery
 from gslb.model import OverrideTarget
 from gslb.store.encoding import VALUE_MAX_BYTES, Rejected, ValueKey, decode_value, encode_value
@@ -53,6 +54,7 @@ class Summary:
         lost: `Testimony.lost`, unless that is in `lost_document`.
         holds_digest: Is equal at edges that have the same holds.
         holds: Their rows, as in Redis.
+        knowledge: Whether it may lack some.
     """
 
     now_ms: UnixMilliseconds
@@ -60,6 +62,7 @@ class Summary:
     lost_document: Row[PagedDocument] | None
     holds_digest: str
     holds: Row[PagedDocument]
+    knowledge: Knowledge
 
 
 _SUMMARY = ReportType[Summary | None](Row[Summary], default=None)
@@ -79,10 +82,14 @@ class AnswerBuilder:
         self._overrides: Sequence[JsonObject] | None = None
         self._holds: list[JsonObject] = []
         self._holds_document: PagedDocument | None = None
+        self._knowledge = Knowledge.LISTENING
         self.holds_digest = ""
 
-    def update(self, lost: frozenset[str], overrides: Sequence[JsonObject]) -> None:
+    def update(
+        self, lost: frozenset[str], overrides: Sequence[JsonObject], knowledge: Knowledge
+    ) -> None:
         """`overrides` are the rows that this edge shares through Redis."""
+        self._knowledge = knowledge
         if self._signing_keys != self._signer.signing_keys:
             self._signing_keys = self._signer.signing_keys
             self._documents.clear()
@@ -117,7 +124,8 @@ class AnswerBuilder:
             self._lost_document = self._offer(self._lost_document, self._lost)
             lost = None
         self._holds_document = self._offer(self._holds_document, self._holds)
-        return [now_ms, lost, self._lost_document, self.holds_digest, self._holds_document]
+        holds = self.holds_digest, self._holds_document, self._knowledge.value
+        return [now_ms, lost, self._lost_document, *holds]
 
     def _offer(
         self, known: PagedDocument | None, items: frozenset[str] | list[JsonObject]

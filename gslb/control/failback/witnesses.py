@@ -11,6 +11,8 @@ or only the path between them. A resolver elsewhere can:
 A query is for a new name in a zone that only the asked edge serves (config/compile/
 witness_zones.py), so no cache can answer it. That edge's DNS worker passes it to this component
 (node/worker/witness_relay.py). witness_answers.py has the content of the answer.
+
+A region node asks too, but only for the holds, and only while it hears no edge through Redis.
 """
 
 import asyncio
@@ -28,6 +30,8 @@ from gslb.common.json_documents import JsonObject
 from gslb.common.resolver.client import ask_once
 from gslb.common.resolver.dns_query import UnusableReply
 from gslb.config.compile.witness_zones import Origins, witness_origins
+from gslb.control.cluster.members import Members
+from gslb.control.failback.missed_holds import Knowledge
 from gslb.control.failback.testimony import Testimony
 from gslb.control.failback.witness_answers import (
     LOST,
@@ -43,10 +47,12 @@ from gslb.control.overrides.models import OVERRIDES
 from gslb.control.plans.component import Plans
 from gslb.edge.dns.witness_queries import (
     NONCE_BYTES,
+    REGION_NODE,
     SESSION_BYTES,
     SUMMARY,
     WitnessQuery,
     encode_label,
+    witness_keys,
 )
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.model import Plan
@@ -94,12 +100,16 @@ class _Edge:
     Attributes:
         alive_at: When it last answered or asked. At first, every edge is taken to be alive.
         merged_digest: Of the holds that were last merged, or needed no merging.
+        merged_at: When the query for those holds was sent.
+        knowledge: What it said of them.
     """
 
     name: str
     origins: Origins
     alive_at: float
     merged_digest: str | None = None
+    merged_at: float = -math.inf
+    knowledge: Knowledge = Knowledge.LISTENING
     lost: _Download = field(default_factory=_Download)
     holds: _Download = field(default_factory=_Download)
 
@@ -113,10 +123,11 @@ class _Failure:
 
 
 class Witnesses(Component):
-    """Asks all edges through all witnesses, and answers their queries. Only edges run it.
+    """Asks all edges through all witnesses, and at an edge answers their queries.
 
     Attributes:
         lost: What this edge answers with: see `Testimony.lost`. The caller sets it.
+        knowledge: What this node knows of the holds. The caller sets it.
         is_urgent: Whether to ask every second. The caller sets it while a region is lost.
         reached_at: When the newest query was sent that this edge itself has answered.
     """
@@ -126,21 +137,25 @@ class Witnesses(Component):
         context: NodeContext,
         plans: Plans,
         publisher: Publisher,
+        members: Members,
         signer: Signer,
         overrides: OverrideControl,
         evaluate: Callable[[], None],
     ) -> None:
         self.lost: frozenset[str] = frozenset()
+        self.knowledge = Knowledge.LISTENING
         self.is_urgent = False
         self.reached_at = -math.inf
         self._context = context
         self._plans = plans
         self._publisher = publisher
+        self._members = members
         self._signer = signer
         self._overrides = overrides
         self._evaluate = evaluate
         self._own = AnswerBuilder(context.node, signer)
-        self._position = 0  # of this edge in `_edges`
+        self._position = REGION_NODE  # or that of this edge in `_edges`
+        self._key = b""
         self._numbers = itertools.count()
         self._edges: dict[str, _Edge] = {}  # none without a manual failback
         self._testimonies: dict[str, Testimony] = {}
@@ -153,6 +168,11 @@ class Witnesses(Component):
         """The newest answer of each other edge."""
         return self._testimonies
 
+    def peers(self, now: float) -> dict[str, Knowledge]:
+        """Return the other edges whose holds have lately arrived, and what they said of them."""
+        recent = (edge for edge in self._edges.values() if now - edge.merged_at < ALIVE_S)
+        return {edge.name: edge.knowledge for edge in recent}
+
     @property
     def are_configured(self) -> bool:
         return bool(self._witnesses)
@@ -161,7 +181,7 @@ class Witnesses(Component):
     def is_first_round_over(self) -> bool:
         """Whether all other edges have answered since the start, or have had their time for it."""
         return time.monotonic() - self._started_at >= FIRST_ROUND_S or all(
-            name in self._testimonies and edge.merged_digest is not None
+            edge.merged_digest is not None and (name in self._testimonies or self._context.region)
             for name, edge in self._edges.items()
             if name != self._context.node
         )
@@ -177,8 +197,11 @@ class Witnesses(Component):
     def configure(self, plan: Plan) -> None:
         now = time.monotonic()
         self._started_at = min(self._started_at, now)
-        is_needed = any(map(has_manual_failback, plan.services.values()))
-        origins = witness_origins(self._plans.config) if is_needed else {}
+        config, here = self._plans.config, self._context.region
+        manual = filter(has_manual_failback, plan.services.values())
+        is_needed = any(not here or here in service.region_names for service in manual)
+        origins = witness_origins(config) if is_needed and config.secrets.cluster else {}
+        self._key = witness_keys(config.cluster, config.secrets.cluster)[0] if origins else b""
         known = {(edge.name, edge.origins): edge for edge in self._edges.values()}
         self._edges = {
             pair[0]: known.get(pair) or _Edge(*pair, now) for pair in sorted(origins.items())
@@ -186,7 +209,8 @@ class Witnesses(Component):
         self._testimonies = {
             name: one for name, one in self._testimonies.items() if name in origins
         }
-        self._position = sum(name < self._context.node for name in origins)
+        if not here:
+            self._position = sum(name < self._context.node for name in origins)
         asked = self._witnesses if origins else ()
         self._failures = {key: one for key, one in self._failures.items() if key in asked}
 
@@ -204,7 +228,7 @@ class Witnesses(Component):
 
     def _update_own(self) -> None:
         rows = self._overrides.report().get(OVERRIDES.name, ())
-        self._own.update(self.lost, cast("list[JsonObject]", rows))
+        self._own.update(self.lost, cast("list[JsonObject]", rows), self.knowledge)
 
     # Asking
 
@@ -213,8 +237,10 @@ class Witnesses(Component):
         async with asyncio.TaskGroup() as queries:
             while True:
                 now = time.monotonic()
-                is_calm = not self.is_urgent and self.is_first_round_over
-                for name, edge in self._edges.items():
+                is_sure = self.knowledge is Knowledge.SURE
+                is_calm = is_sure and not self.is_urgent and self.is_first_round_over
+                is_informed = self._context.region and is_sure and self._members.of_region("", now)
+                for name, edge in () if is_informed else self._edges.items():
                     if name == self._context.node and not self._publisher.number:
                         continue  # until the first Status, this edge's workers don't answer
                     if is_calm and now - asked_at.get(name, -math.inf) < CALM_INTERVAL_S:
@@ -242,12 +268,14 @@ class Witnesses(Component):
         ahead_ms = summary.now_ms - self._context.now_ms()
         await asyncio.gather(
             self._take_lost(witness, edge, summary, asked_at),
-            self._take_holds(witness, edge, summary, ahead_ms),
+            self._take_holds(witness, edge, summary, asked_at, ahead_ms),
         )
 
     async def _take_lost(
         self, witness: Witness, edge: _Edge, summary: Summary, asked_at: float
     ) -> None:
+        if self._context.region:
+            return
         lost = summary.lost
         if summary.lost_document is not None:
             lost = LOST.parse(await self._download(witness, edge, edge.lost, summary.lost_document))
@@ -259,7 +287,7 @@ class Witnesses(Component):
             self._evaluate()
 
     async def _take_holds(
-        self, witness: Witness, edge: _Edge, summary: Summary, ahead_ms: int
+        self, witness: Witness, edge: _Edge, summary: Summary, asked_at: float, ahead_ms: int
     ) -> None:
         self._update_own()
         if summary.holds_digest not in {self._own.holds_digest, edge.merged_digest}:
@@ -268,6 +296,8 @@ class Witnesses(Component):
                 return
             self._overrides.merge(OVERRIDES.parse(rows), ahead_ms)
         edge.merged_digest = summary.holds_digest
+        if asked_at > edge.merged_at:
+            edge.merged_at, edge.knowledge = asked_at, summary.knowledge
 
     async def _download(
         self, witness: Witness, edge: _Edge, download: _Download, document: PagedDocument
@@ -305,7 +335,7 @@ class Witnesses(Component):
         query = WitnessQuery(self._position, self._session, number, nonce, document, page)
         is_alive = edge.name == self._context.node or time.monotonic() - edge.alive_at < ALIVE_S
         origin = edge.origins.usual if is_alive else edge.origins.retry
-        key, *_ = self._plans.plan.witness_keys
+        key = self._key
         name = f"{encode_label(query, wire_name(origin), key)}.{origin}"
         async with asyncio.timeout(TIMEOUT_S):
             reply = await ask_once(*witness, name, "TXT")

@@ -159,6 +159,8 @@ class OverrideControl(Component):
                 self._emit_change(replace(change, author=author or change.author), violation)
         if (ended := before.get(changes[0].key)) and ended.expires_ms and not ended.lease_id:
             self._forestall_holds(ended, Epochs(entries))
+        if request.action == "auto" and not request.lease:
+            self._end_unknown_holds(changes[0])
         self._save()
         self._evaluate()  # the operator's override counts at once
         if request.is_removal or request.lease:
@@ -309,6 +311,24 @@ class OverrideControl(Component):
             if (target, STATE_SLOT) not in in_use
         ]
         self.overrides.merge_entries(removals, now_ms)
+
+    def _end_unknown_holds(self, undrain: Override) -> None:
+        """Let the undrain of a region end the holds of its services that this node may have missed.
+
+        The operator has decided that its data counts. The clients must not leave it again when a
+        node returns that still has such a hold.
+        """
+        services = self._plans.plan.services
+        names = sorted(self._publisher.status.may_be_held & services.keys())
+        in_use = {one.key for one in self.active()}
+        targets = [
+            target
+            for name in names
+            if undrain.target in services[name].region_names
+            if (target := service_key(name, undrain.target), STATE_SLOT) not in in_use
+        ]
+        removals = [replace(undrain, target=target) for target in targets[:OVERRIDES_MAX]]
+        self.overrides.merge_entries(removals, self._context.now_ms())
 
     def _add_automatic(self, override: Hold | DelayedFailback, text: str) -> None:
         """Add an override that delays a failback, and log `text`."""

@@ -19,13 +19,14 @@ SESSION_BYTES = 4
 NONCE_BYTES = 8
 DOCUMENT_ID_BYTES = 6
 SUMMARY = bytes(DOCUMENT_ID_BYTES)
+REGION_NODE = 255
 
 
 class WitnessQuery(NamedTuple):
     """What a label says.
 
     Attributes:
-        sender: The position of the asking edge among the sorted names of all.
+        sender: The position of the asking edge among the sorted names of all, or REGION_NODE.
         session: Is random for each control process that asks.
         number: Counts the queries of a session, so that a worker can tell new ones from replays.
         nonce: Is random for each query, so that nobody can fetch an answer in advance.

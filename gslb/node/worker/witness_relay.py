@@ -12,10 +12,11 @@ from collections.abc import Callable
 from gslb.balancer.limits.token_bucket import TokenBucket
 from gslb.edge.dns.responder import Responder
 from gslb.edge.dns.server import SendAnswer
-from gslb.edge.dns.witness_queries import WitnessQuery
+from gslb.edge.dns.witness_queries import REGION_NODE, WitnessQuery
 from gslb.runtime.messages import WitnessAnswer, WitnessRequest
 
 NEW_RATE = TokenBucket(500.0, 2000.0)  # 32 edges with 4 witnesses send 128 a second
+REGION_RATE = TokenBucket(200.0, 1000.0)  # without Redis, many region nodes may ask at once
 REPEATED_RATE = TokenBucket(20.0, 50.0)  # resolvers repeat a query after a loss, and over TCP
 SESSIONS_MAX = 1024
 REORDERED_MAX = 128  # a query that more of its session have overtaken counts as repeated
@@ -30,7 +31,7 @@ class WitnessRelay:
         self._responder = responder
         self._send = send
         self._newest: dict[bytes, set[int]] = {}  # the highest numbers of each session
-        self._buckets = {rate: rate.empty_state for rate in (NEW_RATE, REPEATED_RATE)}
+        self._buckets = {rate: rate.empty_state for rate in (NEW_RATE, REGION_RATE, REPEATED_RATE)}
         self._ids = itertools.count()
         self._waiting: dict[int, Callable[[bytes], object]] = {}  # by id, the oldest first
 
@@ -44,7 +45,8 @@ class WitnessRelay:
         def answer(data: bytes) -> None:
             reply(self._responder.answer_witness(wire, source, transport, data))
 
-        rate = NEW_RATE if self._record(query) else REPEATED_RATE
+        rate = REGION_RATE if query.sender == REGION_NODE else NEW_RATE
+        rate = rate if self._record(query) else REPEATED_RATE
         self._buckets[rate], wait_s = rate.take(self._buckets[rate], time.monotonic())
         request = WitnessRequest(next(self._ids), query, key)
         if wait_s or not self._send(request):

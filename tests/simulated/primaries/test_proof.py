@@ -8,55 +8,32 @@ import json
 
 import pytest
 
-from gslb.control.failback.proof import OBJECTION_S, SETTLED_S
+from gslb.control.failback.proof import OBJECTION_S
 from gslb.control.failback.witnesses import CALM_INTERVAL_S
-from tests.simulation.active_passive import PRIMARY, STANDBY, cut, set_health, stays, waiting
-from tests.simulation.config_edits import use_node_keys
+from tests.simulation.active_passive import (
+    DECIDED_S,
+    DELAY_S,
+    PRIMARY,
+    STANDBY,
+    link_lost,
+    set_health,
+    started,
+    stays,
+    uplink_lost,
+    waiting,
+)
 from tests.simulation.helpers import (
     RETURN_S,
     SERVERS_LOST_S,
-    SILENT_FAILOVER_S,
     SPREAD_S,
-    configure,
     dns_regions,
-    share_cookie_key,
-    start,
 )
 from tests.simulation.http_clients import request
-from tests.simulation.network import network
 from tests.simulation.trace import NEAREST
 from tests.simulation.witness import WITNESS
 
-DELAY_S = 5
-DECIDED_S = SILENT_FAILOVER_S + DELAY_S + SETTLED_S
 TARGET = f"{NEAREST}@dublin"
 long = pytest.mark.long
-
-
-def started(new_cluster, *, has_witness=True, service=None, **size):
-    cluster = new_cluster(**{"edge_count": 2, "store_count": 2, "servers_per_region": 1} | size)
-    settings = {"failback": "manual", "failover_delay": f"{DELAY_S}s"} | (service or {})
-    configure(cluster, steering=["failover"], **settings)
-    share_cookie_key(cluster)
-    if size.get("shares_hosts"):
-        use_node_keys(cluster)
-    if not has_witness:
-        cluster.file("gslb.yaml").update("probe", witnesses=[])
-    start(cluster)
-    cluster.wait(SPREAD_S)
-    return cluster
-
-
-def site(name):
-    return [one for one, host in network.hosts.items() if host.site == name]
-
-
-def uplink_lost(cluster, name):
-    return cut(cluster, site(name), sorted(network.hosts.keys() - {*site(name), "clients"}))
-
-
-def link_lost(cluster):
-    return cut(cluster, site("dublin"), site("virginia"))
 
 
 def page(cluster):

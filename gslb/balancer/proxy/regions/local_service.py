@@ -28,8 +28,9 @@ def leader_service(request: RequestFacts, regions: KnownRegions) -> str | None:
 
 
 def is_held(regions: KnownRegions) -> bool:
-    """Whether this region is held for any service."""
-    return any(regions.here in names for names in regions.status.held.values())
+    """Whether this region is held for any service, or may be."""
+    status = regions.status
+    return bool(status.may_be_held) or any(regions.here in names for names in status.held.values())
 
 
 def moved_services(regions: KnownRegions) -> frozenset[str]:
@@ -60,7 +61,7 @@ def closed_tcp_pools(regions: KnownRegions) -> Collection[str]:
     }
     if not (status.session_share or served_last):
         return plan.balancer.tcp_pools
-    moved = moved_services(regions) - served_last
+    moved = (moved_services(regions) - served_last) | status.may_be_held
     by_pool = PoolServices.of(plan).by_pool
     return {pool for pool in plan.balancer.tcp_pools if by_pool[pool] and by_pool[pool] <= moved}
 
@@ -93,7 +94,8 @@ def must_leave(request: RequestFacts, client: Address, regions: KnownRegions) ->
 
     # The region's own name may stand for several services, of which only some are held.
     is_for_all = not status.session_share or all(
-        regions.here in status.held.get(name, ()) for name in regions.rule.services
+        regions.here in status.held.get(name, ()) or name in status.may_be_held
+        for name in regions.rule.services
     )
     if _is_held_for(site.service if site and is_for_all else named, request, client, regions):
         return True
@@ -113,6 +115,8 @@ def must_leave(request: RequestFacts, client: Address, regions: KnownRegions) ->
 def _is_held_for(name: str, request: RequestFacts, client: Address, regions: KnownRegions) -> bool:
     """Whether this region is held for a service, and the client has another one."""
     status = regions.status
+    if name in status.may_be_held:
+        return True
     service = regions.plan.services.get(name)
     if service is None or not status.held.get(name) or _keeps_sessions(name, regions):
         return False
