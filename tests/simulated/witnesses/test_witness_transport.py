@@ -10,6 +10,7 @@ import dns.rrset
 import pytest
 
 from gslb.control.failback import witnesses as transport
+from gslb.control.failback.missed_holds import Knowledge
 from gslb.control.failback.witness_answers import AnswerBuilder
 from gslb.edge.dns.witness_queries import read_witness_name, witness_keys
 from gslb.edge.dns.zone_builder import wire_name
@@ -90,7 +91,7 @@ def test_each_edge_hears_itself_and_what_the_other_has_lost(new_cluster):
 
 
 def test_queries_are_rare_unless_a_region_is_lost_and_a_dead_edge_delays_no_other(new_cluster):
-    cluster = two_sites(new_cluster)
+    cluster = two_sites(new_cluster, has_redis=True)  # so the region nodes don't ask
     start(cluster)
     cluster.wait(5)
     assert len(questions_in(cluster, 30)) == 12
@@ -140,7 +141,7 @@ def test_a_drain_and_its_end_reach_an_edge_without_redis_whose_clock_is_wrong(ne
     cluster.output("undrain", "virginia")
     cluster.until(lambda: not cluster.api("/status", on="edge-2")["overrides"], CALM_S)
     cluster.wait(CALM_S)
-    assert len(questions_in(cluster, 10)) == 4  # no more pages
+    assert len(questions_in(cluster, 10)) == 8  # four nodes ask two edges, for no more pages
 
 
 def test_an_edge_that_starts_knows_the_holds_after_its_first_round(new_cluster):
@@ -219,7 +220,7 @@ def test_only_the_key_of_the_edge_can_answer_for_it(new_cluster, signer, is_acce
     keys.configure([cluster.key], required=True, node_key=private_keys[signer])
     answers = AnswerBuilder("edge-1", keys)
     hold = {"kind": "drain", "target": "virginia", "stamp": [1, 0, "edge-1"]}
-    answers.update(frozenset({"virginia"}), [hold])
+    answers.update(frozenset({"virginia"}), [hold], Knowledge.SURE)
 
     def edit(response):
         name = response.question[0].name

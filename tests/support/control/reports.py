@@ -169,6 +169,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             ],
         },
         "failovers_in_s": {f"shop.example.com@{region}": 20},
+        "knowledge_of_holds": "in_doubt",
         "lost_pools": [["shop.example.com", "web", now_ms, True]],
         "problems": [
             [
