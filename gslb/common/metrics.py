@@ -340,6 +340,14 @@ _ALL = (
         each=_on_region,
     ),
     Metric(
+        "gslb_http_edge_probe_holds_total",
+        "counter",
+        "Those of them that said whether the region is held for manual failback.",
+        ("held",),
+        ("true", "false"),
+        each=_on_region,
+    ),
+    Metric(
         "gslb_http_refused_total",
         "counter",
         "Requests answered before a pool was selected.",

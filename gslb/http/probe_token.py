@@ -21,6 +21,9 @@ from gslb.http.request import Request
 
 FIELD = "X-Gslb-Probe"
 FROM_EDGE = b";edge"  # follows the token in an edge's probe of a region
+# One of these follows that, if the region has a manual failback and the edge knows the holds. They are
+# for a node that has no other way to learn them: see control/failback/catch_up.py.
+HELD, NOT_HELD = b";held", b";free"
 SEARCHED_BYTES = 4_096  # a ClientHello, or the head of a probe, is shorter
 _TOKEN_DIGITS = 24
 _SIGNATURE = b";sig="

@@ -298,8 +298,10 @@ class StatusEvaluator:
 
     def _observe_claims(self, claims: Mapping[str, Claims]) -> None:
         sync = self._components.claims
+        # Secondaries must get neither a zone that lacks names, nor a region that may be held.
+        is_incomplete = bool(sync.waiting_for() or self._components.failback.catch_up.possibly_held)
         self._components.updates.observe_claims(
-            claims, sync.namespaces, are_awaited=bool(sync.waiting_for())
+            claims, sync.namespaces, is_incomplete=is_incomplete
         )
 
     def _own_drain(self) -> _OwnDrain:

@@ -19,8 +19,8 @@ DELAY_S = 5
 DECIDED_S = SILENT_FAILOVER_S + DELAY_S + SETTLED_S
 
 
-def started(new_cluster, *, has_witness=True, service=None, other_services=None, **size):
-    """Start a cluster with a manual failback, and with an edge and a Redis at each site."""
+def configured(new_cluster, *, has_witness=True, service=None, other_services=None, **size):
+    """Return a cluster with a manual failback, and with an edge and a Redis at each site."""
     cluster = new_cluster(**{"edge_count": 2, "store_count": 2, "servers_per_region": 1} | size)
     settings = {"failback": "manual", "failover_delay": f"{DELAY_S}s"} | (service or {})
     configure(cluster, steering=["failover"], **settings)
@@ -30,6 +30,11 @@ def started(new_cluster, *, has_witness=True, service=None, other_services=None,
         use_node_keys(cluster)
     if not has_witness:
         cluster.file("gslb.yaml").update("probe", witnesses=[])
+    return cluster
+
+
+def started(new_cluster, **options):
+    cluster = configured(new_cluster, **options)
     start(cluster)
     cluster.wait(SPREAD_S)
     return cluster

@@ -17,6 +17,7 @@ from gslb.http.client_address import NOBODY, address_text, client_end, parse_add
 from gslb.http.forwarding import Peer
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.http_server import HttpConnection, HttpServer
+from gslb.http.probe_token import FROM_EDGE, HELD, NOT_HELD
 from gslb.http.request import host_name
 from gslb.http.request_head import Specials, request_parser
 from gslb.http.scheduler import TurnWatch, get_scheduler
@@ -158,8 +159,11 @@ class Runtime(HttpServer):
         """Count a response that the proxy has sent itself, by its status."""
         self._cells[self._refused_cells.get(status, self._refused_other_cell)] += 1
 
-    def count_edge_probe(self) -> None:
+    def count_edge_probe(self, head: bytes) -> None:
         self._cells[self._index("gslb_http_edge_probes_total")] += 1
+        for mark, held in ((HELD, "true"), (NOT_HELD, "false")):
+            if FROM_EDGE + mark in head:
+                self._cells[self._index("gslb_http_edge_probe_holds_total", held=held)] += 1
 
     def publish_bytes(self) -> None:
         """Add the bytes since the last call to the shared counters."""

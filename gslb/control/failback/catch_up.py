@@ -3,23 +3,28 @@
 import logging
 import math
 import time
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, json_fields
+from gslb.common.telemetry import total
 from gslb.control.cluster.members import Members
-from gslb.control.failback.missed_holds import Knowledge, next_knowledge, possibly_held
+from gslb.control.failback.missed_holds import Knowledge, next_knowledge, possibly_held, released_by
 from gslb.control.failback.models import KNOWLEDGE, SavedContact
+from gslb.control.failback.region_failback import PROBE_LAG_S
+from gslb.control.failback.stops import NO_EPOCH
 from gslb.control.failback.witnesses import Witnesses
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.models import OVERRIDES
 from gslb.control.plans.component import Plans
 from gslb.control.rollout.start_wait import WAIT_MAX_S
+from gslb.health.overrides import Override
 from gslb.model import Service, StartWait, Status
-from gslb.model.identifiers import is_region_node
+from gslb.model.identifiers import is_region_node, region_of_node
 from gslb.runtime.clock import age_s
 from gslb.runtime.context import NodeContext
+from gslb.steering.standbys import usual_regions
 
 LISTEN_MAX_S = 10.0  # the supervisor allows twice that for a start
 MARK_INTERVAL_S = 5.0  # see `_remember`
@@ -33,6 +38,7 @@ class CatchUp:
     Attributes:
         knowledge: That of this node.
         possibly_held: By service, the regions to which this node sends no clients because of that.
+        start_wait: For `Status.start_wait`. The doubt usually ends in time, and no request is refused.
     """
 
     def __init__(
@@ -57,7 +63,11 @@ class CatchUp:
         self._away_s = math.inf
         self._started_at = math.inf
         self._started_ms = context.now_ms()
+        stamps = (one.stamp for one in overrides.overrides.entries.values())
+        self._restored_stamp = max(stamps, default=NO_EPOCH)
+        self._released: set[str] = set()
         self.knowledge = Knowledge.LISTENING
+        self.start_wait: StartWait | None = None
         self.possibly_held: Mapping[str, tuple[str, ...]] = {}
         context.directory.restore("contact", self._restore)
 
@@ -69,68 +79,120 @@ class CatchUp:
             self.knowledge = self._witnesses.knowledge = self._first_knowledge()
 
     def _first_knowledge(self) -> Knowledge:
-        if not self._services:
-            return Knowledge.SURE
+        config = self._plans.config
+        if not self._services or not (config.shares_state or config.probe.witnesses):
+            return Knowledge.SURE  # there is nothing to learn, or nobody to ask
         if self._saved is None:
             return Knowledge.LISTENING if self._is_cold_start else Knowledge.SURE
+        if self._saved.is_in_doubt:
+            return Knowledge.IN_DOUBT
         # No edge holds a region for an absence that is shorter than the delay.
         delay_s = min(service.failover_delay_s for service in self._services)
-        was_away = self._is_cold_start and self._away_s >= delay_s
-        if self._saved.is_in_doubt or (was_away and self._awaited_edges()):
+        if not self._is_cold_start or self._away_s < delay_s:
+            return Knowledge.SURE
+        if self._awaited_edges():
             return Knowledge.IN_DOUBT
-        return Knowledge.SURE
+        return Knowledge.LISTENING if self._context.region else Knowledge.SURE
 
     def _awaited_edges(self) -> set[str]:
         """An edge that was removed from the configuration, or was never installed, isn't awaited."""
         known = set(self._saved.edges if self._saved else ())
         return known & (self._plans.config.edges.keys() or known)
 
+    def _hears_listed_edges(self, heard: Iterable[str]) -> bool:
+        listed = self._plans.config.edges.keys()
+        return bool(listed) and listed <= {self._context.node, *heard}
+
     def is_listening(self, now: float) -> bool:
         """Whether a node that has just started may yet hear an edge for the first time."""
         if not self._services or now - self._started_at >= LISTEN_MAX_S:
             return False
-        edges = self._plans.config.edges.keys()
-        heard = (one for one in self._members.of_region("", now) if not one.missing_since)
-        if edges and edges <= {self._context.node, *(one.node for one in heard if one.has_values)}:
+        edges = (one for one in self._members.of_region("", now) if not one.missing_since)
+        if self._hears_listed_edges(one.node for one in edges if one.has_values):
             return False
         is_discovering = self._members.is_discovering(self._started_at, now)
         return is_discovering or not self._witnesses.is_first_round_over
 
-    @property
-    def start_wait(self) -> StartWait | None:
-        """Return `Status.start_wait`. The doubt usually ends in time, and no request is refused."""
-        if self.knowledge is Knowledge.SURE or not self._is_cold_start:
-            return None
-        return StartWait(until=self._started_at + WAIT_MAX_S)
+    def reported(self, now: float) -> Knowledge:
+        """Return what this node tells the others through Redis.
+
+        If it was without Redis, it may have missed a hold as well. So it first listens again.
+        """
+        if not self._services or self.knowledge is not Knowledge.SURE:
+            return self.knowledge
+        is_current = self._members.knows_enough(now) or self._hears_listed_edges(self._peers(now))
+        return Knowledge.SURE if is_current else Knowledge.LISTENING
 
     def evaluate(self, status: Status, now: float) -> None:
         if not self._services and self.knowledge is Knowledge.SURE:
             return
         peers = self._peers(now)
+        if self.knowledge is not Knowledge.SURE:
+            self._catch_up(peers, status, now)
+        self._remember(peers, now)
+
+    def _catch_up(self, peers: Mapping[str, Knowledge], status: Status, now: float) -> None:
+        here, awaited = self._context.region, self._awaited_edges()
+        # With `node_keys`, a region node's overrides count only for its own region.
+        nodes = filter(is_region_node, peers) if self._plans.config.node_keys else ()
+        regional = {one for one in nodes if peers[one] is Knowledge.SURE}
+        self._released.update(map(region_of_node, regional))
+        if here and self._is_cleared_by_probes(now):
+            self._released.add(here)
         is_listening = self.is_listening(now)
         knowledge = next_knowledge(
-            self._context.node,
             self.knowledge,
-            peers,
-            self._awaited_edges(),
+            [peers[one] for one in peers.keys() - regional],
+            is_edge=not here,
+            hears_all_edges=self._hears_listed_edges(peers)
+            or (bool(awaited) and awaited <= peers.keys()),
             is_listening=is_listening,
         )
         found = {}
         if knowledge is Knowledge.IN_DOUBT:
-            entries = self._overrides.overrides.entries.values()
-            found = possibly_held(self._services, status.held, entries, self._started_ms)
+            self._released.update(released_by(self._new_entries(), self._services, status.held))
+            found = possibly_held(self._services, status.held, self._released)
             knowledge = knowledge if found or is_listening else Knowledge.SURE
-        here = self._context.region
-        own = {name: (here,) for name, regions in found.items() if here in regions}
-        if self.possibly_held and not found and now - self._started_at >= WAIT_MAX_S:
+        if here:
+            found = {name: (here,) for name, regions in found.items() if here in regions}
+        until = self._started_at + WAIT_MAX_S
+        if self.possibly_held and not found and now >= until:
             node = self._context.node
             text = f"{node} knows again which regions are held for manual failback"
             emit(log, "node", node, "serving", text, level=logging.INFO)
-        self.possibly_held = own if here else found
+        self.possibly_held = found
+
+        may_refuse = knowledge is not Knowledge.SURE and is_listening and self._has_clients(status)
+        must_wait = self._is_cold_start and now < until and (bool(found) or may_refuse)
+        self.start_wait = StartWait(until) if must_wait else None
         if knowledge is not self.knowledge:
             self.knowledge = self._witnesses.knowledge = knowledge
             self._members.own_changed.send()
-        self._remember(peers, now)
+
+    def _is_cleared_by_probes(self, now: float) -> bool:
+        """Whether an edge's probes have said that this region isn't held, and none has objected.
+
+        So a node that reaches neither Redis nor a witness still serves the clients that the edges
+        send it. Probes aren't signed, so they can end a doubt, but never begin a hold.
+        """
+        if now - self._started_at < self._plans.config.probe.interval_s + PROBE_LAG_S:
+            return False  # not every edge has had its turn
+        rows, slots = self._context.scoreboard.counters, self._plans.series.slots
+        count = partial(total, rows, slots, "gslb_http_edge_probe_holds_total")
+        return bool(count(held="false")) and not count(held="true")
+
+    def _has_clients(self, status: Status) -> bool:
+        here = self._context.region
+        usual = (usual_regions(one, status.held.get(one.name, ())) for one in self._services)
+        return not here or any(here in regions for regions in usual)
+
+    def _new_entries(self) -> list[Override]:
+        """Return the overrides since the start. The stamp rules out a clock that was set back."""
+        return [
+            one
+            for one in self._overrides.overrides.entries.values()
+            if one.since_ms >= self._started_ms and one.stamp > self._restored_stamp
+        ]
 
     def _peers(self, now: float) -> dict[str, Knowledge]:
         """Return the nodes whose present overrides this one has, from Redis or a witness."""
@@ -146,22 +208,22 @@ class CatchUp:
     def _remember(self, peers: Mapping[str, Knowledge], now: float) -> None:
         """Save the edges that this node knows, and whether it is in doubt.
 
-        While it has nobody to ask, the file's time is kept fresh. So a restart after a crash isn't
-        taken for an absence.
+        While one of them is away, the file's time is kept fresh. So a restart after a crash isn't
+        taken for an absence, which would then need an operator.
         """
         old = self._saved or SavedContact()
         if self.knowledge is Knowledge.LISTENING:
             return
         if self.knowledge is Knowledge.IN_DOUBT:
-            new = replace(old, is_in_doubt=True)
+            new = SavedContact(old.edges, is_in_doubt=True, released=tuple(sorted(self._released)))
         else:
             edges = {one for one in (*peers, *self._members.known) if not is_region_node(one)}
             # Without `edges`, one that was retired is told from a lost one only by its long silence.
             if self._plans.config.edges or not self._members.knows_enough(now):
                 edges |= self._awaited_edges()
             new = SavedContact(tuple(sorted(edges)))
-        is_alone = bool(new.edges) and not (peers or new.is_in_doubt)
-        if new != self._saved or (is_alone and now - self._saved_at >= MARK_INTERVAL_S):
+        misses_edge = not (new.is_in_doubt or peers.keys() >= set(new.edges))
+        if new != self._saved or (misses_edge and now - self._saved_at >= MARK_INTERVAL_S):
             self._saved = new
             self.save()
 
@@ -175,3 +237,4 @@ class CatchUp:
     def _restore(self, document: JsonObject) -> None:
         if document:
             self._saved, self._away_s = from_json(SavedContact, document), age_s(document)
+            self._released = set(self._saved.released)

@@ -52,10 +52,12 @@ class SavedContact:
     Attributes:
         edges: The other edges that the node has heard.
         is_in_doubt: Whether it may have missed a hold.
+        released: See `possibly_held` in missed_holds.py.
     """
 
     edges: tuple[str, ...] = ()
     is_in_doubt: bool = False
+    released: tuple[str, ...] = ()
 
 
 class LostPool(NamedTuple):
@@ -74,7 +76,7 @@ FAILOVERS: ReportField[Mapping[str, int]] = declare_field(
     default={},
     from_any_region=False,
 )
-# It is sent only while a node isn't sure.
+# `CatchUp.reported`. It is sent only while it differs from the default.
 KNOWLEDGE: ReportField[Knowledge] = declare_field(
     "knowledge_of_holds", Knowledge, default=Knowledge.SURE, from_any_region=True
 )

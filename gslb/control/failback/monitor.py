@@ -1,9 +1,10 @@
 """The component of the manual failback. It joins the parts of edges and regions to the evaluation."""
 
 import logging
+import time
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from itertools import islice
+from itertools import chain, islice
 
 from gslb.common.events import emit
 from gslb.common.text import some_names
@@ -66,6 +67,7 @@ class FailbackMonitor(Component):
         self._plans = plans
         self._members = members
         self._overrides = overrides
+        self._monitor = regions
         self._regions = regions.health
         self._witnesses = witnesses
         losses = Losses(context, plans, members, regions, checks, witnesses)
@@ -76,11 +78,14 @@ class FailbackMonitor(Component):
         )
         self._is_edge = context.role == "edge"
         self._services: list[Service] = []
+        self._manual_regions: set[str] = set()  # those with gslb's balancer
         self._lost_pools: dict[tuple[str, str], LostPool] = {}  # by service and other region
         self._failovers_in_s: Mapping[str, int] = {}
 
     def configure(self, plan: Plan) -> None:
         self._services = manual_services(plan.services.values())
+        names = {name for service in self._services for name in service.region_names}
+        self._manual_regions = names & self._plans.config.balancers.keys()
         self.catch_up.configure(self._services)
         if self._is_edge:
             self._edge.configure(plan)
@@ -168,6 +173,10 @@ class FailbackMonitor(Component):
 
     def with_results(self, status: Status) -> Status:
         """Add the results of `evaluate`, and the standbys, to a Status with the final states."""
+        if self._is_edge:
+            held = set(chain.from_iterable(status.held.values()))
+            told = self._manual_regions if self.catch_up.knowledge is Knowledge.SURE else ()
+            self._monitor.tell_holds({region: region in held for region in told})
         return replace(
             status,
             failovers_in_s=self._failovers_in_s,
@@ -186,15 +195,14 @@ class FailbackMonitor(Component):
         report: dict[str, object] = {}
         if self._is_edge and self._failovers_in_s:
             report[FAILOVERS.name] = dict(islice(self._failovers_in_s.items(), FAILING_MAX))
-        if self.catch_up.knowledge is not Knowledge.SURE:
-            report[KNOWLEDGE.name] = self.catch_up.knowledge.value
+        if (knowledge := self.catch_up.reported(time.monotonic())) is not Knowledge.SURE:
+            report[KNOWLEDGE.name] = knowledge.value
         if self._region.lost_pools:
             report[LOST_POOLS.name] = [list(row) for row in self._region.lost_pools]
         return report
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
-        wait = self.catch_up.start_wait
-        if wait is None or snapshot.now >= wait.until:
+        if self.catch_up.start_wait is None:
             yield from holds_unknown(self.catch_up.possibly_held)
         if self._is_edge:
             active = without_covered_holds(self._overrides.active())

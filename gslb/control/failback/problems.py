@@ -96,9 +96,11 @@ def holds_unknown(possibly_held: Mapping[str, Sequence[str]]) -> Iterator[Proble
     for region, names in by_region.items():
         headline = f"The clients of {some_names(names)} are refused, because {region} may be held"
         details = (
-            "since an absence, {nodes} can't reach a node that knows",
-            f"if the data of {region} is up to date, run `gslb undrain {region}` on that host",
-            "otherwise repair the link or Redis",
+            "after a restart, {nodes} can't ask the other nodes whether the clients were moved",
+            "bring back the other site, the link or Redis",
+            f"or, if no other region has taken writes, run `gslb undrain {region}` on their host",
+            "that also ends any hold that the others have",
+            f"if {region} is lost, run `gslb drain {region}` there",
         )
         # The subject belongs to no region, so that `region_down` doesn't hide the problem.
         yield Problem(

@@ -60,7 +60,7 @@ from gslb.health.regions.targets import AddressSet, Reach, healthy_fraction, opt
 from gslb.health.regions.uptimes import LostRegions
 from gslb.health.tracker import Tracker
 from gslb.http.client_address import parse_address
-from gslb.http.probe_token import FROM_EDGE
+from gslb.http.probe_token import FROM_EDGE, HELD, NOT_HELD
 from gslb.model import (
     Plan,
     Region,
@@ -139,6 +139,7 @@ class RegionMonitor(Component):
         self._fences: Fences = {}
         self._logged_down: set[str] = set()  # the services that the log says have no region
         self._mirrors: frozenset[str] = frozenset()
+        self._is_held: Mapping[str, bool] = {}
         self._url_addresses: dict[str, str] = {}  # of the regions whose URL has one
         self._active_passive: set[str] = set()  # the regions of services that are never split
         self.addresses = AddressMonitor(
@@ -190,6 +191,12 @@ class RegionMonitor(Component):
         }
         self._set_targets(plan)
 
+    def tell_holds(self, is_held: Mapping[str, bool]) -> None:
+        """Let this edge's probes tell these regions whether they are held for any service."""
+        if is_held != self._is_held:
+            self._is_held = is_held
+            self._set_targets(self._plans.plan)
+
     def _set_targets(self, plan: Plan) -> None:
         """Tell the probe runner which regions and which single addresses to probe."""
         config = self._plans.config
@@ -206,7 +213,8 @@ class RegionMonitor(Component):
         for name, observation in observations.items():
             target = for_monitoring(region_target(config, plan, name, observation.options))
             if self._context.role == "edge":
-                target = replace(target, token_suffix=FROM_EDGE.decode())
+                mark = {True: HELD, False: NOT_HELD, None: b""}[self._is_held.get(name)]
+                target = replace(target, token_suffix=(FROM_EDGE + mark).decode())
             if name not in sets:
                 probe_targets[name] = target
                 continue

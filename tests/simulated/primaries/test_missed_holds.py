@@ -9,20 +9,30 @@ import shutil
 import pytest
 
 from gslb.control.failback.witnesses import CALM_INTERVAL_S
-from gslb.tools.demo.clients import NoAnswer
+from gslb.tools.demo.clients import NoAnswer, get
 from tests.simulation.active_passive import (
     DECIDED_S,
     DELAY_S,
     PRIMARY,
     STANDBY,
+    configured,
     link_lost,
     set_health,
     started,
     stays,
     waiting,
 )
-from tests.simulation.helpers import RETURN_S, SERVERS_LOST_S, SPREAD_S, dns_regions
+from tests.simulation.cluster import address
+from tests.simulation.helpers import (
+    RETURN_S,
+    SERVERS_LOST_S,
+    SPREAD_S,
+    dns_regions,
+    start,
+    transfer,
+)
 from tests.simulation.http_clients import request
+from tests.simulation.network import network
 from tests.simulation.trace import NEAREST
 
 BOOT_S = 12
@@ -130,6 +140,65 @@ def test_a_further_start_does_not_end_the_doubt(new_cluster, has_state):
         assert_dublins_site_refuses(cluster)
 
 
+def test_with_node_keys_another_regions_node_cannot_end_the_doubt(new_cluster):
+    """Its copy of the hold isn't accepted, since it may speak only for its own region."""
+    cluster = started(new_cluster, shares_hosts=True)
+    with cluster.power_off("dublin"):
+        wait_for_move(cluster)
+        cluster.wait(SPREAD_S)
+        cluster.kill("edge-2")
+    assert_dublins_site_refuses(cluster)
+
+
+def test_a_node_that_was_without_redis_does_not_vouch_before_it_has_listened(new_cluster):
+    cluster = started(new_cluster, has_witness=False, store_count=1)
+    with cluster.power_off("dublin"):
+        cluster.wait(AWAY_S)
+        cluster.output("drain", "dublin", on="edge-2")
+        cluster.freeze("edge-2")
+    writes = writes_at_dublin(cluster)
+    cluster.wait(3)
+    cluster.thaw("edge-2")
+    write(cluster)
+    cluster.until(lambda: is_served_by(cluster, "virginia"), BOOT_S)
+    assert writes == []
+
+
+def test_tcp_clients_and_secondaries_do_not_get_the_primary_either(new_cluster):
+    cluster = configured(new_cluster, has_witness=False)
+    secondaries = [{"addresses": [address("clients")]}]
+    cluster.file("gslb.yaml").update("zones/example.com", secondaries=secondaries)
+    file = cluster.file("dublin.yaml")
+    file.append("balancer/listen", {"address": "0.0.0.0:81", "tcp": "db"})
+    file.update("balancer/pools", db={"servers": [{"host": address("dublin-web-1"), "port": 80}]})
+    start(cluster)
+    cluster.wait(SPREAD_S)
+    url = f"http://{address('dublin-a')}:81/"
+    assert get(url).body == b"dublin-web-1"
+    with link_lost(cluster):
+        with cluster.power_off("dublin"):
+            cluster.wait(AWAY_S)
+        assert_dublins_site_refuses(cluster)
+        with pytest.raises(NoAnswer, match="closed"):
+            get(url)
+        assert transfer(cluster) is None
+    assert cluster.until(lambda: transfer(cluster), BOOT_S)[1][NEAREST] == "dublin"
+
+
+def test_an_undrain_from_before_the_absence_does_not_count_with_a_clock_that_is_behind(
+    new_cluster, monkeypatch
+):
+    cluster = started(new_cluster, has_witness=False)
+    cluster.output("undrain", "dublin")
+    cluster.wait(SPREAD_S)
+    with link_lost(cluster):
+        with cluster.power_off("dublin"):
+            monkeypatch.setattr("gslb.runtime.clock.boot_id", lambda: "the next boot")
+            for host in ("dublin-a", "edge-1"):
+                network.hosts[host].clock_error_s = -3600
+        assert_dublins_site_refuses(cluster)
+
+
 # A region node without Redis asks the witnesses
 
 
@@ -192,6 +261,28 @@ def test_a_restart_within_the_failover_delay_needs_no_other_node(new_cluster, no
     cluster.start(node)
     assert write(cluster).body == b"dublin-web-1"
     assert cluster.until(cluster.resolve, BOOT_S) == ["dublin"]
+
+
+def test_a_crash_of_a_whole_host_is_no_absence_although_the_other_site_is_dead(new_cluster):
+    cluster = started(new_cluster, service={"failover_delay": "25s"})
+    with cluster.power_off("virginia"):
+        cluster.wait(30)
+        cluster.kill("edge-1", "dublin")
+        cluster.start("edge-1", "dublin")
+        assert write(cluster).body == b"dublin-web-1"
+
+
+@pytest.mark.parametrize("is_drained", [False, True])
+def test_without_redis_and_witnesses_a_region_node_believes_the_probes(new_cluster, is_drained):
+    cluster = started(new_cluster, has_witness=False)
+    cluster.kill("redis", "redis-2", "dublin")
+    cluster.wait(AWAY_S)
+    if is_drained:
+        cluster.output("drain", "dublin", on="edge-2")  # edge-1 doesn't hear of it
+    cluster.start("dublin")
+    assert write(cluster).status == (503 if is_drained else 200)
+    cluster.wait(BOOT_S)
+    assert write(cluster).status == (503 if is_drained else 200)
 
 
 def test_an_edge_that_returns_while_the_other_is_dead_asks_a_region_node(new_cluster):

@@ -4,6 +4,7 @@
 - A pool *fails open* if it uses servers whose checks fail, because it has no others.
 """
 
+import math
 from collections.abc import Collection
 
 from gslb.balancer.proxy.regions.facts import KnownRegions, RequestFacts, RequestSite
@@ -59,10 +60,13 @@ def closed_tcp_pools(regions: KnownRegions) -> Collection[str]:
         if (remaining := without_held(plan.services[name], None, status)) is not None
         and regions.here in remaining.regions
     }
-    if not (status.session_share or served_last):
+    known = PoolServices.of(plan)
+    is_regional = math.isinf(plan.regions[regions.here].failback_s)
+    may_be_held = status.may_be_held and (is_regional or known.local <= status.may_be_held)
+    if may_be_held or not (status.session_share or served_last):
         return plan.balancer.tcp_pools
     moved = (moved_services(regions) - served_last) | status.may_be_held
-    by_pool = PoolServices.of(plan).by_pool
+    by_pool = known.by_pool
     return {pool for pool in plan.balancer.tcp_pools if by_pool[pool] and by_pool[pool] <= moved}
 
 

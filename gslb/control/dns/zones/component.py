@@ -129,7 +129,7 @@ class UpdateControl(Component):
 
         self._views = SecondaryViews(Plan("", 0, {}, {}, {}))
         self._claims = ZoneClaims()
-        self._awaits_claims = False
+        self._is_incomplete = False
         self._damper = Damper(TransferInputs())
         self._transfers = TransferReport(
             {}, {}, {}, is_isolated=False, started_s=int(context.unix_s())
@@ -199,15 +199,15 @@ class UpdateControl(Component):
         self._zones_expire_ms = 0
 
     def observe_claims(
-        self, claims: Mapping[str, Claims], namespaces: NamespacesByName, *, are_awaited: bool
+        self, claims: Mapping[str, Claims], namespaces: NamespacesByName, *, is_incomplete: bool
     ) -> None:
         """Update the claimed names of the zones that are signed or have secondaries.
 
-        While a new edge waits for its first claims, it transfers no zone: secondaries would lose
-        all claimed names.
+        While its knowledge `is_incomplete`, an edge transfers no zone. For example, secondaries
+        would lose all claimed names while a new edge waits for its first claims.
         """
-        if are_awaited != self._awaits_claims:
-            self._awaits_claims = are_awaited
+        if is_incomplete != self._is_incomplete:
+            self._is_incomplete = is_incomplete
             self._claims.take_all()
             self._zones_expire_ms = 0
         signed = self._signing.signed_claims()
@@ -298,7 +298,7 @@ class UpdateControl(Component):
         zones, self._zones_expire_ms = self._records.zones(now_ms)
         zones = self._claims.add_to(zones)
 
-        if self._views.zones and not self._awaits_claims:
+        if self._views.zones and not self._is_incomplete:
             self._views.set_claims(self._claims.for_secondaries)
             zones = self._views.add_to(
                 zones, agreed(self._ranked_transfers), self._resolved_names, self._signing_digests

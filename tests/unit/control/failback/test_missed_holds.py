@@ -1,74 +1,70 @@
 """Whose word ends the doubt of a node that was away."""
 
+from dataclasses import replace
+
 import pytest
 
-from gslb.control.failback.missed_holds import Knowledge, next_knowledge, possibly_held
+from gslb.control.failback.missed_holds import Knowledge, next_knowledge, possibly_held, released_by
 from gslb.health.overrides import FAILBACK, Drain, ForceUp, Removal
-from tests.support.control.failback import WWW
+from tests.support.control.failback import EU, US, WWW
 
 SURE, LISTENING, IN_DOUBT = Knowledge
-EDGES = {"edge-2", "edge-3"}
 
 
 @pytest.mark.parametrize(
-    ("node", "peers", "expected"),
+    ("own", "peers", "facts", "expected"),
     [
-        ("edge-1", {}, IN_DOUBT),
-        ("edge-1", {"eu/a": IN_DOUBT, "eu/b": LISTENING}, IN_DOUBT),
-        ("edge-1", {"eu/a": SURE}, SURE),
-        ("edge-1", {"edge-2": IN_DOUBT}, IN_DOUBT),
-        ("edge-1", {"edge-2": IN_DOUBT, "edge-3": LISTENING}, SURE),
-        # Those edges may know of one that this node has never heard.
-        ("eu/a", {"edge-2": IN_DOUBT, "edge-3": IN_DOUBT}, IN_DOUBT),
-        ("eu/a", {"edge-2": SURE}, SURE),
+        (IN_DOUBT, [], {"is_edge"}, IN_DOUBT),
+        (IN_DOUBT, [IN_DOUBT, LISTENING], {"is_edge"}, IN_DOUBT),
+        (IN_DOUBT, [IN_DOUBT, SURE], set(), SURE),
+        (IN_DOUBT, [IN_DOUBT], {"is_edge", "hears_all_edges"}, SURE),
+        (IN_DOUBT, [IN_DOUBT], {"hears_all_edges"}, IN_DOUBT),
+        (LISTENING, [], {"is_edge", "is_listening"}, LISTENING),
+        (LISTENING, [LISTENING], {"is_edge"}, SURE),
+        (LISTENING, [LISTENING], set(), LISTENING),
+        (LISTENING, [IN_DOUBT], {"is_edge", "is_listening"}, IN_DOUBT),
+        (SURE, [IN_DOUBT], set(), SURE),
     ],
 )
-def test_time_alone_ends_no_doubt(node, peers, expected):
-    assert next_knowledge(node, IN_DOUBT, peers, EDGES, is_listening=False) is expected
-
-
-@pytest.mark.parametrize(
-    ("node", "peers", "expected"),
-    [
-        ("edge-1", {}, SURE),
-        ("edge-1", {"edge-2": LISTENING}, SURE),
-        ("edge-1", {"edge-2": IN_DOUBT}, IN_DOUBT),
-        ("edge-1", {"eu/a": IN_DOUBT}, SURE),
-        ("eu/a", {"eu/b": IN_DOUBT}, IN_DOUBT),
-        ("eu/a", {"edge-1": IN_DOUBT}, IN_DOUBT),
-    ],
-)
-def test_a_new_node_shares_the_doubt_of_those_that_do_not_wait_for_it(node, peers, expected):
-    meanwhile = IN_DOUBT if expected is IN_DOUBT else LISTENING
-    assert next_knowledge(node, LISTENING, peers, (), is_listening=True) is meanwhile
-    assert next_knowledge(node, LISTENING, peers, (), is_listening=False) is expected
+def test_what_a_node_learns_from_its_peers(own, peers, facts, expected):
+    flags = {name: name in facts for name in ("is_edge", "hears_all_edges", "is_listening")}
+    assert next_knowledge(own, peers, **flags) is expected
 
 
 def entry(kind, target, **fields):
-    fields = {"author": "ops", "since_ms": 2000} | fields
-    return kind(target=target, stamp=(fields["since_ms"], 0, "edge-1"), **fields)
+    return kind(target=target, stamp=(1, 0, "edge-1"), **{"author": "ops"} | fields)
 
 
 @pytest.mark.parametrize(
-    ("override", "is_released"),
+    ("override", "held", "remaining"),
     [
-        (entry(Removal, "eu"), True),
-        (entry(Removal, "www@eu"), True),
-        (entry(ForceUp, "eu"), True),
-        (entry(Removal, "eu", since_ms=999), False),
-        (entry(Removal, "us"), False),
-        (entry(Removal, "blog@eu"), False),
-        (entry(Removal, "eu/web/web-1"), False),
-        (entry(Removal, "eu", of_weight=True), False),
-        (entry(Removal, "eu", author=FAILBACK), False),
-        (entry(Removal, "eu", lease_id="drill"), False),
-        (entry(Drain, "us"), False),
+        (entry(Removal, "eu"), (), None),
+        (entry(Removal, "www@eu"), (), None),
+        (entry(ForceUp, "eu"), (), None),
+        (entry(Drain, "eu"), ("eu",), None),
+        (entry(Drain, "us"), ("us",), ("eu",)),
+        (entry(Removal, "us"), (), ("eu",)),
+        (entry(Removal, "blog@eu"), (), ("eu",)),
+        (entry(Removal, "eu/web/web-1"), (), ("eu",)),
+        (entry(Removal, "eu", of_weight=True), (), ("eu",)),
+        (entry(Removal, "eu", author=FAILBACK), (), ("eu",)),
+        (entry(Removal, "eu", lease_id="drill"), (), ("eu",)),
     ],
 )
-def test_only_an_operators_undrain_since_the_start_releases_a_region(override, is_released):
-    found = possibly_held([WWW], {}, [override], since_ms=1000)
-    assert found == ({} if is_released else {"www": ("eu",)})
+def test_only_an_operators_command_about_the_primary_decides(override, held, remaining):
+    released = set(released_by([override], [WWW], {"www": held}))
+    assert possibly_held([WWW], {"www": held}, released).get("www") == remaining
 
 
-def test_the_last_region_that_is_not_held_cannot_have_been_left():
-    assert possibly_held([WWW], {"www": ("eu", "us")}, [], since_ms=1000) == {}
+@pytest.mark.parametrize(
+    ("regions", "held", "expected"),
+    [
+        ((EU,), (), None),
+        ((EU, US), ("eu",), None),
+        ((EU, US), ("us",), ("eu",)),  # the standby may have been undrained
+        (WWW.regions, ("eu",), ("us",)),
+    ],
+)
+def test_only_the_last_standby_cannot_have_lost_its_clients(regions, held, expected):
+    service = replace(WWW, regions=regions)
+    assert possibly_held([service], {"www": held}, ()).get("www") == expected
