@@ -14,6 +14,10 @@ from hashlib import sha256
 from ipaddress import ip_address
 from pathlib import Path
 
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives import hashes, serialization
+lazy from cryptography.hazmat.primitives.asymmetric import ec
+
 from gslb.common.json_documents import from_json
 from gslb.errors import GslbError
 
@@ -103,10 +107,6 @@ def certificate_fingerprint(der: bytes) -> str:
 
 def new_admin_certificate(addresses: Iterable[str] = ()) -> AdminCertificate:
     """Generate a certificate for `admin.tls`. It covers localhost and the IP ``addresses``."""
-    from cryptography import x509  # noqa: PLC0415 - slow import
-    from cryptography.hazmat.primitives import hashes, serialization  # noqa: PLC0415 - slow import
-    from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415 - slow import
-
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "gslb admin")])
     covered = [x509.DNSName("localhost"), *map(x509.IPAddress, map(ip_address, addresses))]

@@ -28,6 +28,7 @@ from gslb.config.files.deploy_keys import has_public_keys
 from gslb.config.files.texts import NAME_FOLDER, ConfigTexts, Revision
 from gslb.errors import GslbError
 from gslb.model import NodeId
+lazy from gslb.cli.nodes_in_files import nodes_in_files  # it imports the schema
 
 # Nodes
 
@@ -92,8 +93,6 @@ def _find_nodes(directory: Path) -> list[NodeAddress]:
     ask = cache(ask_node)
     listed = installed or nodes_of_loaded_files(directory, ask)
     if not listed:
-        from gslb.cli.nodes_in_files import nodes_in_files  # noqa: PLC0415 - it imports the schema
-
         listed = nodes_in_files(directory, ask)
 
     running = []

@@ -28,6 +28,7 @@ from gslb.cli.layout import echo
 from gslb.cli.options import node_options
 from gslb.common.logs import escape_control
 from gslb.common.text import percent
+lazy from gslb.cli.offline import explain_offline  # it imports the compiler
 
 URL_TIMEOUT_S = 60.0  # for the first URL, a node has to parse its files again
 BODY_SHOWN = 200  # characters
@@ -142,8 +143,6 @@ def _explain(
         # A cluster that is out of reach may use another configuration than these files.
         if node or find_access(directory):
             raise
-
-    from gslb.cli.offline import explain_offline  # noqa: PLC0415 - it imports the compiler
 
     return explain_offline(directory, subject, client_text)
 

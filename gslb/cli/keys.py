@@ -7,12 +7,18 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 import click
+lazy from pydantic import TypeAdapter, ValidationError
 
 from gslb.cli.layout import echo, verbatim
 from gslb.cli.options import config_option, json_option
 from gslb.config.files.deploy_keys import PRIVATE_FILE, PUBLIC_FILE, DeployKey
 from gslb.errors import SECRET_PERMISSIONS, ConfigError, GslbError, UnknownName
 from gslb.tools.credentials import NodeKeyPair, generate_key_pair, new_token
+lazy from gslb.admin.operators import fingerprint
+lazy from gslb.cli.cluster import current_texts
+lazy from gslb.config.load import load_settings
+lazy from gslb.config.schema.config import Config
+lazy from gslb.model.types import Name
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,11 +120,6 @@ def token(name: str, scope: str, as_json: bool) -> None:
     changes. Prints the token and what to add to gslb.yaml, and changes nothing. The token is shown
     only once, since the configuration holds only its SHA-256 hash.
     """
-    from pydantic import TypeAdapter, ValidationError  # noqa: PLC0415 - slow import
-
-    from gslb.admin.operators import fingerprint  # noqa: PLC0415 - slow import
-    from gslb.model.types import Name  # noqa: PLC0415 - slow import
-
     try:
         TypeAdapter(Name).validate_python(name)
     except ValidationError as error:
@@ -145,10 +146,6 @@ def _listed_keys(directory: Path, names: Iterable[str]) -> Mapping[str, tuple[st
         ConfigError: If no part of the configuration is usable.
         UnknownName: If one of ``names`` is not an edge or a region.
     """
-    from gslb.cli.cluster import current_texts  # noqa: PLC0415 - slow import
-    from gslb.config.load import load_settings  # noqa: PLC0415 - slow import
-    from gslb.config.schema.config import Config  # noqa: PLC0415 - slow import
-
     try:
         config = load_settings(current_texts(directory))
     except ConfigError as error:  # the only error may be the lack of the key to be generated

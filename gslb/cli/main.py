@@ -23,6 +23,10 @@ from gslb.cli.process import normalize_process, prepare_node_process
 from gslb.common import linux
 from gslb.common.host_errors import describe_os_error, describe_shortage
 from gslb.errors import ConfigError, GslbError, UnknownName
+lazy from gslb.cli.hosts import start_advice
+lazy from gslb.cli.sample import missing_servers_note
+lazy from gslb.node.start import run_node
+lazy from gslb.node.watcher import run_watcher
 
 # The default of 700 slows the start by a tenth: the collector keeps scanning imported modules.
 GC_THRESHOLD = 10_000
@@ -194,23 +198,17 @@ def region(**options: Any) -> int:
     Signals: HUP reloads the configuration, USR1 reopens the logs, USR2 restarts in place, TERM or
     QUIT drains and stops.
     """
-    if is_sample(options["directory"]):
-        from gslb.cli.sample import missing_servers_note  # noqa: PLC0415 - real nodes don't need it
-
-        if note := missing_servers_note(options["directory"], options["name"]):
-            echo(note, err=True)
+    directory = options["directory"]
+    if is_sample(directory) and (note := missing_servers_note(directory, options["name"])):
+        echo(note, err=True)
     return _run_node("region", **options)
 
 
 def _run_node(role: Literal["edge", "region"], **options: Any) -> int:
     """Run a node, unless it would join the cluster from the operator's own machine."""
     if is_in_operator_folder(options["directory"]):
-        from gslb.cli.hosts import start_advice  # noqa: PLC0415 - nodes don't need it
-
         echo(start_advice(options["directory"], role, options["name"]), err=True)
         return 2
-
-    from gslb.node.start import run_node  # noqa: PLC0415 - other commands don't need it
 
     return run_node(role, **options)
 
@@ -234,8 +232,6 @@ def watcher(**options: Any) -> int:
 
     It uses the service account of its pod. Signals: HUP reloads the keys, TERM stops.
     """
-    from gslb.node.watcher import run_watcher  # noqa: PLC0415 - other commands don't need it
-
     return run_watcher(**options)
 
 

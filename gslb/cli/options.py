@@ -10,6 +10,8 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
+lazy from gslb.model.units import parse_duration  # keeps pydantic out of --help
+
 DIRECTORY = click.Path(file_okay=False, path_type=Path)
 FILE = click.Path(dir_okay=False, path_type=Path)
 
@@ -72,8 +74,6 @@ def has_subcommand() -> bool:
 
 def duration(_context: click.Context, option: click.Parameter, text: str | None) -> float | None:
     """Convert the value of an option to seconds. For use as a click callback."""
-    from gslb.model.units import parse_duration  # noqa: PLC0415 - keeps pydantic out of --help
-
     try:
         return parse_duration(text) if text else None
     except ValueError as error:

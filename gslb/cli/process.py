@@ -7,6 +7,7 @@ import stat
 import sys
 
 from gslb.common import node_signals
+lazy from gslb.common import standard_error  # other commands don't need asyncio
 
 
 def normalize_process() -> None:
@@ -23,9 +24,6 @@ def normalize_process() -> None:
 def prepare_node_process() -> None:
     """Set up a process that becomes a node. Call this before the slow import of its code."""
     node_signals.defer()
-
-    from gslb.common import standard_error  # noqa: PLC0415 - other commands don't need asyncio
-
     standard_error.install()
 
 

@@ -26,6 +26,7 @@ from gslb.control.cluster.nodes.models import NodeStatus
 from gslb.control.cluster.sync.models import StoreStatus
 from gslb.control.rollout.models import ConfigurationState, RolloutOverview, RolloutStatus
 from gslb.errors import ConfigError, GslbError
+lazy from gslb.config.load import load  # it imports the schema
 
 RESTART_MAX_S = 180.0  # an overloaded node allows its dry run more time
 RESTART_POLL_S = 0.3  # each request takes CPU time from the starting processes
@@ -83,8 +84,6 @@ def reload_nodes(directory: Path, *, node: str | None, as_json: bool, **query: s
     """
     # In these cases, the nodes may not use the files, so errors in them don't matter.
     if not (node or has_public_keys(directory) or find_access(directory)):
-        from gslb.config.load import load  # noqa: PLC0415 - it imports the schema
-
         try:
             # Zone files are skipped, since the nodes read them anyway.
             config = load(directory, environment=dict(os.environ), zones=NoZones())

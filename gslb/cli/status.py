@@ -6,6 +6,8 @@ import click
 
 from gslb.cli.cluster import node_urls
 from gslb.cli.options import node_options
+lazy from gslb.cli.cluster_status import show_cluster
+lazy from gslb.cli.node_status import show_node
 
 
 @click.command()
@@ -29,10 +31,6 @@ def status(follow: bool, show_all: bool, directory: Path, node: str | None, as_j
     urls = node_urls(directory, node, as_json=as_json)
     # Importing the types of either response takes a tenth of the command's time.
     if node:
-        from gslb.cli.node_status import show_node  # noqa: PLC0415 - see above
-
         return show_node(urls, as_json=as_json)
-
-    from gslb.cli.cluster_status import show_cluster  # noqa: PLC0415 - see above
 
     return show_cluster(urls, follow=follow, show_all=show_all, as_json=as_json)

@@ -12,6 +12,8 @@ from functools import cache
 from itertools import accumulate, chain
 from operator import itemgetter
 
+lazy from prometheus_client.utils import floatToGoString  # only if it is scraped
+
 from gslb.common.metrics import METRICS, OTHER, TIMES, Labels
 from gslb.common.telemetry import MICROSECONDS, TIME_SUM, Cells, SeriesTable
 
@@ -37,8 +39,6 @@ class Scrape:
 
     async def render(self) -> bytes:
         """Return the text. Other callbacks of the event loop run in between."""
-        from prometheus_client.utils import floatToGoString  # noqa: PLC0415 - only if it is scraped
-
         lines = defaultdict[str, list[str]](list)  # by metric
         samples = 0
         for name, labels, values in chain(self._of_workers(), self._of_control()):

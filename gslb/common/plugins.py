@@ -20,6 +20,7 @@ import sys
 from collections.abc import Callable, Iterable
 from contextlib import redirect_stdout
 from typing import Any
+lazy from importlib import metadata  # slow to import, and rarely needed
 
 from gslb.errors import PluginError, UnknownName
 
@@ -141,8 +142,6 @@ class Registry[T]:
         )
 
     def _load_external(self, name: str) -> type[T]:
-        from importlib import metadata  # noqa: PLC0415 - slow to import, and rarely needed
-
         package, _, entry = name.rpartition(".")
         try:
             distribution = metadata.distribution(package)

@@ -10,15 +10,14 @@ import re
 import zlib
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
+
+lazy import zstandard  # only if a route uses it
 
 from gslb.http.request import Request
 from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import UNTIL_CLOSE, ResponseHead
 from gslb.model import CompressionRule
-
-if TYPE_CHECKING:
-    import zstandard
 
 _forbids_compression = re.compile(
     rb"\n(?:content-encoding|content-range|content-md5|(?:content-|repr-)?digest):"
@@ -77,8 +76,6 @@ class Coder:
             self._stream = zlib.compressobj(level, wbits=31)
             self._flush_mode = zlib.Z_SYNC_FLUSH
             return
-        import zstandard  # noqa: PLC0415 - only if a route uses it
-
         self._context = _spare_contexts.pop(level, None) or zstandard.ZstdCompressor(
             compression_params=zstandard.ZstdCompressionParameters(
                 compression_level=level, window_log=ZSTD_WINDOW_LOG

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from dataclasses import fields, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from gslb import __version__
 from gslb.common import logs, standard_error
@@ -55,10 +54,12 @@ from gslb.runtime.sockets import (
     open_listeners,
     split,
 )
-
-if TYPE_CHECKING:
-    from gslb.http.tls.contexts import TlsTerminator
-
+lazy from gslb.control.health.prober_process import run_prober
+lazy from gslb.control.plans.geo_database_copy import has_copies
+lazy from gslb.http.tls.contexts import TlsTerminator  # a node without TLS does not load OpenSSL
+lazy from gslb.node.control import run_control
+lazy from gslb.node.supervisor.single_process import run_embedded  # a supervisor must not load it
+lazy from gslb.node.worker.worker import run_worker
 
 log = logging.getLogger("gslb.supervisor")
 
@@ -123,8 +124,6 @@ def _run(options: NodeOptions, inherited: Inherited) -> int:
     standard_error.count_in(LineCells(header, SUPERVISOR_LOG_WRITTEN, SUPERVISOR_LOG_DROPPED))
     _emit_started(context)
     if context.workers == 0:
-        from gslb.node.supervisor.single_process import run_embedded  # noqa: PLC0415 - a supervisor must not load it
-
         return run_embedded(context)
     return Supervisor(context, _run_control, _run_worker).run()
 
@@ -144,10 +143,8 @@ def _emit_started(context: NodeContext) -> None:
 # Forked processes
 
 
-# preload.py decides which of this code is imported before the fork.
 def _run_control(context: NodeContext, channel: socket.socket, restarts: int) -> int:
-    from gslb.node.control import run_control  # noqa: PLC0415 - see above
-
+    """Run control. To pass `run_control` itself to the supervisor would import it before the fork."""
     return run_control(context, channel, restarts)
 
 
@@ -155,11 +152,7 @@ def _run_worker(context: NodeContext, index: int, channel: socket.socket) -> int
     """Run a worker or the prober. `index` counts the scoreboard's rows after that of control."""
     row = context.scoreboard.rows[index + 1]
     if row.serves == PROBER:
-        from gslb.control.health.prober_process import run_prober  # noqa: PLC0415 - see above
-
         return run_prober(row, channel)
-    from gslb.node.worker.worker import run_worker  # noqa: PLC0415 - see above
-
     return run_worker(context, index, channel)
 
 
@@ -171,8 +164,6 @@ def _check_geo_files(context: NodeContext) -> None:
     geo = context.config.geo
     if all(path is None or os.access(path, os.R_OK) for path in (geo.database, geo.asn_database)):
         return
-    from gslb.control.plans.geo_database_copy import has_copies  # noqa: PLC0415 - rarely needed
-
     if not has_copies(context.directory, geo.database, geo.asn_database):
         # Loading the configuration again raises the error, with its file and line.
         load(context.config_directory, environment=context.environment)
@@ -280,6 +271,4 @@ def _tls_terminators(listeners: Sequence[Listener]) -> dict[str, TlsTerminator]:
     addresses = [listener.address for listener in listeners if listener.tls is not None]
     if not addresses:
         return {}
-    from gslb.http.tls.contexts import TlsTerminator  # noqa: PLC0415 - a node without TLS does not load OpenSSL
-
     return {address: TlsTerminator() for address in addresses}

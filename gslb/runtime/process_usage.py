@@ -6,6 +6,8 @@ import logging
 import os
 import resource
 
+lazy from prometheus_client import ProcessCollector
+
 from gslb.common.metrics import METRICS
 from gslb.common.tasks import record_failure
 from gslb.errors import NodeError
@@ -17,8 +19,6 @@ log = logging.getLogger("gslb.tasks")
 
 def usage(pid: int) -> dict[str, float]:
     """Return the memory, CPU time and open files of a process by metric, or {} if it is gone."""
-    from prometheus_client import ProcessCollector  # noqa: PLC0415 - workers import this module, and do not need it
-
     metrics = ProcessCollector("gslb", lambda: pid, registry=None).collect()
     return {
         sample.name: sample.value

@@ -12,12 +12,11 @@ nodes that don't have `node_keys` yet depend on it.
 from collections.abc import Sequence
 from hashlib import blake2b
 from hmac import compare_digest
-from typing import TYPE_CHECKING
+
+lazy from cryptography.exceptions import InvalidSignature
+lazy from cryptography.hazmat.primitives.asymmetric import ed25519
 
 from gslb.store.senders import Senders
-
-if TYPE_CHECKING:
-    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 _DIGEST_BYTES = 32
 # BLAKE2b's personalization: a secret that is also used elsewhere yields a different key here.
@@ -149,19 +148,13 @@ def _seal_mac(key: bytes, message: bytes) -> bytes:
     return blake2b(message, key=key, digest_size=_SEAL_MAC_BYTES).digest()
 
 
-def load_private_key(key: str) -> Ed25519PrivateKey:
+def load_private_key(key: str) -> ed25519.Ed25519PrivateKey:
     """Load an Ed25519 key from its hexadecimal form, or raise `ValueError`."""
-    # cryptography takes 17 MB, and not every node needs it.
-    from cryptography.hazmat.primitives.asymmetric import ed25519  # noqa: PLC0415 - see above
-
     return ed25519.Ed25519PrivateKey.from_private_bytes(bytes.fromhex(key))
 
 
 def is_valid_signature(public_key: bytes, signature: bytes, message: bytes) -> bool:
     """Verify an Ed25519 signature."""
-    from cryptography.exceptions import InvalidSignature  # noqa: PLC0415 - see above
-    from cryptography.hazmat.primitives.asymmetric import ed25519  # noqa: PLC0415 - see above
-
     try:
         ed25519.Ed25519PublicKey.from_public_bytes(public_key).verify(signature, message)
     except InvalidSignature, ValueError:

@@ -26,6 +26,8 @@ from gslb.http.tls.contexts import set_ciphers
 from gslb.http.tls.material import CertificateInfo
 from gslb.model import KeyPair, Listener, ListenTls, ServerTls
 from gslb.model.redis_url import parse_redis_url
+lazy from gslb.http.tls.certificates import expired
+lazy from gslb.http.tls.loader import read_authorities, read_pair
 
 _MISSING_CERTIFICATE_REMEDY = "its clients use HTTPS: add one with this name"
 
@@ -124,8 +126,6 @@ def _check_redis(document: Document, path: KeyPath, url: str | None) -> None:
     tls = parse_redis_url(url).tls if url else None
     if tls is None:
         return
-    from gslb.http.tls.loader import read_authorities, read_pair  # noqa: PLC0415 - see _check_authorities
-
     try:
         key = tls.key or tls.certificate
         if tls.certificate and key and os.access(key, os.R_OK):
@@ -249,9 +249,6 @@ def _check_server_tls(
 
 def _check_authorities(document: Document, path: KeyPath, ca: str | None, key: str = "ca") -> None:
     if ca:
-        # This import loads 17 MB that nodes without TLS don't need.
-        from gslb.http.tls.loader import read_authorities  # noqa: PLC0415 - see above
-
         try:
             defect = read_authorities(ca).defect
         except TlsError as error:
@@ -264,9 +261,6 @@ def _check_authorities(document: Document, path: KeyPath, ca: str | None, key: s
 def _check_pair(
     document: Document, path: KeyPath, pair: KeyPair, checks: KeyChecks
 ) -> CertificateInfo | None:
-    from gslb.http.tls.certificates import expired  # noqa: PLC0415 - see _check_authorities
-    from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - see _check_authorities
-
     try:
         info = read_pair(pair).facts
     except TlsError as error:

@@ -4,6 +4,9 @@ import itertools
 from collections.abc import Iterable, Iterator
 from urllib.parse import urlsplit
 
+lazy import dns.rdata  # most configurations don't need these slow imports
+lazy from dns.rdtypes.svcbbase import ParamKey, SVCBBase
+
 from gslb.common.patterns import wildcard_matcher
 from gslb.common.remarks import Remark, about, as_remarks, grouped
 from gslb.config.compile.plan import compile_plan
@@ -361,9 +364,6 @@ def _note_address_hints(config: Config, plan: Plan) -> Iterator[str]:
 
 def _address_hints(rdatas: Iterable[bytes]) -> Iterator[str]:
     """Yield the hints in HTTPS or SVCB records, which have the same format (RFC 9460 §7.3)."""
-    import dns.rdata  # noqa: PLC0415 - most configurations don't need these slow imports
-    from dns.rdtypes.svcbbase import ParamKey, SVCBBase  # noqa: PLC0415 - see above
-
     for rdata in rdatas:
         record = dns.rdata.from_wire("IN", "SVCB", rdata, 0, len(rdata))
         assert isinstance(record, SVCBBase)

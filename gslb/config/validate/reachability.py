@@ -29,6 +29,7 @@ from gslb.http.client_address import parse_address
 from gslb.http.tls.contexts import certificates_by_name, verification_error
 from gslb.model import UNIX, Listener, ListenTls, Service, host_of
 from gslb.model.units import host_port, port_of
+lazy from gslb.http.tls.loader import read_authorities, read_pair
 
 _BEHIND_A_PROXY = "If a proxy is in front of this listener, add it to trusted_proxies"
 # OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED. keys.py reports these.
@@ -177,8 +178,6 @@ def _certificate_conflict(
 
     The chain is verified only for nodes, since the CAs of clients are unknown.
     """
-    from gslb.http.tls.loader import read_authorities, read_pair  # noqa: PLC0415 - see keys.py
-
     name = host_of(name)
     if tls.is_automatic:
         if parse_address(name):

@@ -10,6 +10,8 @@ from gslb.errors import TlsError
 from gslb.http.tls.material import CertificateInfo
 from gslb.model import KeyPair, Listener, Plan
 from gslb.model.findings import ConfigFinding
+lazy from gslb.http.tls.certificates import expired
+lazy from gslb.http.tls.loader import read_pair
 
 
 def https_hosts(plan: Plan) -> frozenset[str]:
@@ -65,8 +67,6 @@ def _read_certificates(pairs: Iterable[KeyPair]) -> Iterator[CertificateInfo]:
 
     Those that can't be read are skipped, because the reload has already reported the new ones.
     """
-    from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - 17 MB that nodes without TLS do not need
-
     for pair in pairs:
         try:
             yield read_pair(pair).facts
@@ -77,8 +77,6 @@ def _read_certificates(pairs: Iterable[KeyPair]) -> Iterator[CertificateInfo]:
 def _expired_certificates(pairs: Iterable[KeyPair]) -> Iterator[ConfigFinding]:
     for pair in pairs:
         for info in _read_certificates([pair]):
-            from gslb.http.tls.certificates import expired  # noqa: PLC0415 - already loaded
-
             error = expired(info, time.time())
             if error is not None:
                 text = f"{pair.certificate} {error} ({error.remedy})"

@@ -19,7 +19,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from gslb.common.events import emit
 from gslb.common.file_stamp import FileStamp, file_stamp
@@ -37,9 +36,9 @@ from gslb.http.tls.pem import NoUsableBlock
 from gslb.model import KeyPair, Plan
 from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
-
-if TYPE_CHECKING:
-    from gslb.http.tls.renewal import RenewalCheck
+lazy from gslb.http.tls.certificates import parse_pair
+lazy from gslb.http.tls.loader import read_authorities, read_pair
+lazy from gslb.http.tls.renewal import RenewalCheck
 
 CHECK_INTERVAL_S = 2.0
 # A refused certificate may become usable without a change: by the time, or by its permissions.
@@ -168,11 +167,9 @@ class CertificateWatcher(Component):
 
     def _reload_changed(self, *, keep_unused: bool = False) -> None:
         """Load the files that have changed, and pass new keys to the receivers."""
-        # Return before the import, which would cost a node without TLS 17 MB of memory.
+        # Return before the first use of a lazy import, which costs a node without TLS 17 MB.
         if not self._users and not self._ca_paths and self.keys == TlsSecrets():
             return
-
-        from gslb.http.tls.renewal import RenewalCheck  # noqa: PLC0415 - 17 MB that others do not need
 
         pairs = {pair: key for pair, key in self.keys.pairs.items() if pair in self._users}
         authorities = {
@@ -205,9 +202,6 @@ class CertificateWatcher(Component):
         """Add what the previous control process used, if the files now have something else."""
         if not self._inherited:
             return
-        from gslb.http.tls.certificates import parse_pair  # noqa: PLC0415 - 17 MB that others do not need
-        from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - the same
-
         for path in self._ca_paths:
             if contents := self._inherited.get((path,)):
                 authorities[path] = contents[0]
@@ -245,8 +239,6 @@ class CertificateWatcher(Component):
         Raises:
             TlsError: They are invalid, or worse for HTTPS clients than `old`.
         """
-        from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - 17 MB that others do not need
-
         new = read_pair(pair)
         if old is None:
             return new, None
@@ -279,8 +271,6 @@ class CertificateWatcher(Component):
         self, last_stamp: object, path: str, old: bytes | None
     ) -> tuple[bytes, TlsError | None]:
         """Return the CAs in a file, and its defect if it is used despite one. Raises TlsError."""
-        from gslb.http.tls.loader import read_authorities  # noqa: PLC0415 - 17 MB that others do not need
-
         # A file that has changed since the last check may still be being written.
         applies_removals = path in self._client_ca_paths and last_stamp == self._file_stamps[path]
         try:
@@ -413,8 +403,6 @@ def _file_of(key: KeyPair | str) -> str:
 
 def _read_ahead(pairs: Iterable[KeyPair]) -> None:
     """Fill the loader's cache from a thread, so that the event loop never waits for many files."""
-    from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - 17 MB that others do not need
-
     for pair in pairs:
         # Errors are reported later, by `_reload_if_changed`.
         with contextlib.suppress(TlsError):

@@ -28,6 +28,7 @@ from gslb.health.resources import can_spare
 from gslb.model import Plan
 from gslb.runtime.host_limits import memory_supplies
 from gslb.steering.geo.prefix_image import pack
+lazy from gslb.steering.geo.build_tables import build_tables  # control does not need it
 
 NICENESS = 10  # a tenth of a busy core; with less, a busy edge would wait many minutes for relief
 TIMEOUT_S = 300.0
@@ -110,8 +111,6 @@ async def _kill_if_memory_is_short(process: asyncio.subprocess.Process) -> None:
 
 def main() -> int:
     """Run the builder process, and return its exit code."""
-    from gslb.steering.geo.build_tables import build_tables  # noqa: PLC0415 - control does not need it
-
     end_with_parent()
     os.nice(NICENESS)
     with contextlib.suppress(OSError):  # some sandboxes forbid it

@@ -42,6 +42,7 @@ from gslb.model.findings import ConfigFinding
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 from gslb.runtime.sockets import is_local, split
+lazy from gslb.http.tls.loader import read_authorities, read_pair
 
 # A server must pass its check within this time, unless its failures decide sooner.
 PROBING_MAX_S = 10.0
@@ -366,8 +367,6 @@ def _read_keys(settings: Collection[ServerTls]) -> TlsSecrets:
     """Load the certificates and CAs of these settings. If one can't be read, its checks fail."""
     if not any(tls.pair or tls.ca for tls in settings):
         return TlsSecrets()
-    from gslb.http.tls.loader import read_authorities, read_pair  # noqa: PLC0415 - 17 MB that others do not need
-
     pairs = {}
     authorities = {}
     for tls in settings:

@@ -42,6 +42,7 @@ from gslb.errors import ConfigError, NodeError, UnknownName
 from gslb.runtime.context import NodeOptions
 from gslb.runtime.handover import Inherited
 from gslb.store.directory import StateDirectory
+lazy from gslb.control.rollout.client_precheck import needs_reload
 
 # The image of about 3,000 records. An edge signs these before it begins to answer.
 SIGNED_AT_START_BYTES_MAX = 200_000
@@ -253,8 +254,6 @@ def _needs_confirmation(old: Config, new: Config, node: NodeOptions, state: Stat
         return os.waitpid(pid, 0)[1] != 0
     refused = 1
     try:
-        from gslb.control.rollout.client_precheck import needs_reload  # noqa: PLC0415 - see above
-
         refused = int(needs_reload(old, new, node, state))
     finally:
         standard_error.wait_until_written()

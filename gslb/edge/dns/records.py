@@ -14,6 +14,8 @@ from typing import NamedTuple
 
 import dns.exception
 import dns.rdatatype
+lazy import dns.name  # most configurations don't need these slow imports
+lazy import dns.rdata
 
 from gslb.edge.dns.wire import (
     AAAA,
@@ -287,9 +289,6 @@ def _encode_caa(flags: str, tag: str, value: str) -> bytes:
 
 def _encode_with_dnspython(kind: int, data: Sequence[str], origin: bytes) -> bytes:
     """Encode the data of any other type, or data in the generic form."""
-    import dns.name  # noqa: PLC0415 - most configurations don't need these slow imports
-    import dns.rdata  # noqa: PLC0415 - see above
-
     # Escape bytes outside ASCII, so that dnspython doesn't encode them as UTF-8 a second time.
     text = _NON_ASCII.sub(lambda match: f"\\{ord(match[0]):03}", " ".join(data))
     base, _ = dns.name.from_wire(origin, 0)
@@ -317,8 +316,6 @@ def parse_rdata(kind: int, wire: bytes, offset: int, length: int) -> bytes:
     Raises:
         ValueError: The data is invalid for this type.
     """
-    import dns.rdata  # noqa: PLC0415 - see above
-
     try:
         rdata = dns.rdata.from_wire("IN", dns.rdatatype.RdataType.make(kind), wire, offset, length)
         return rdata.to_digestable()

@@ -8,13 +8,15 @@ allows, so the check itself needs no I/O.
 import re
 import struct
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, ClassVar, Self
+from typing import ClassVar, Self
+
+lazy from h2 import events
+lazy from h2.config import H2Configuration  # takes 20 ms, and is seldom needed
+lazy from h2.connection import H2Connection
+lazy from h2.exceptions import ProtocolError
 
 from gslb.health.check import CHECKS, Exchange, ProbeAction, ProbeReply, Result
 from gslb.http.grpc import HEALTH_CHECK_PATH
-
-if TYPE_CHECKING:
-    from h2.connection import H2Connection
 
 NAME_MAX = 256
 FRAMES_MAX = 64  # frames in an answer; servers send about seven
@@ -102,9 +104,6 @@ class GrpcCheck:
 
 def _start_call(check: GrpcCheck) -> H2Connection:
     """Return an HTTP/2 connection on which the call has been started."""
-    from h2.config import H2Configuration  # noqa: PLC0415 - takes 20 ms, and is seldom needed
-    from h2.connection import H2Connection  # noqa: PLC0415 - as above
-
     connection = H2Connection(H2Configuration(client_side=True, header_encoding="utf-8"))
     connection.initiate_connection()
     connection.send_headers(
@@ -161,9 +160,6 @@ def _find_answer_end(data: bytes) -> int | None:
 
 def _parse_answer(check: GrpcCheck, data: bytes) -> tuple[dict[str, str], bytes]:
     """Return the header and trailer fields, and the body. Raises _InvalidAnswer."""
-    from h2 import events  # noqa: PLC0415 - see _start_call
-    from h2.exceptions import ProtocolError  # noqa: PLC0415 - see _start_call
-
     connection = _start_call(check)
     headers: dict[str, str] = {}
     body = b""

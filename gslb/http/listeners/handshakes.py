@@ -28,6 +28,9 @@ from gslb.http.socket_reader import closed_by_peer
 from gslb.http.tls.contexts import HTTP2, context_for_hello, tls_reason
 from gslb.model import BuiltinLimit
 
+# A node without HTTP/2 must not load nghttp2: see node/preload.py.
+lazy from gslb.http.listeners.http2_connection import Http2Connection
+
 BEGUN_MAX = 16  # sockets of one client that get a transport at once in a burst
 PROBERS_MAX = 4_096
 HTTPS_REQUIRED = "a plain HTTP request was sent to an HTTPS port"
@@ -38,9 +41,6 @@ Serve = Callable[[bytes, str], asyncio.Protocol]
 def _http2(
     serve: Callable[[], asyncio.Protocol], serves: Callable[[str], bool] = lambda _: True
 ) -> asyncio.Protocol:
-    # A node without HTTP/2 must not load nghttp2: see node/preload.py.
-    from gslb.http.listeners.http2_connection import Http2Connection  # noqa: PLC0415 - see above
-
     return Http2Connection(serve, serves)
 
 

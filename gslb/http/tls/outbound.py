@@ -14,6 +14,8 @@ from gslb.errors import TlsError
 from gslb.http.tls.contexts import load_authorities, load_pair, new_client_context
 from gslb.http.tls.material import CertifiedKey
 from gslb.model import KeyPair
+lazy from gslb.http.tls.loader import read_authorities, read_pair
+lazy from gslb.http.tls.renewal import RenewalCheck
 
 CONTEXTS_MAX = 32  # in the cache
 SERVICES_MAX = 1024  # whose last working files are remembered
@@ -46,8 +48,6 @@ class OutboundFiles:
     def _read_authorities(self) -> None:
         if not self.ca:
             return
-        from gslb.http.tls.loader import read_authorities  # noqa: PLC0415 - 17 MB that others do not need
-
         new = read_authorities(self.ca)
         if new.defect is None or self.authorities is None:
             self.authorities = new.pem
@@ -57,9 +57,6 @@ class OutboundFiles:
     def _read_pair(self) -> None:
         if self.pair is None:
             return
-        from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - see above
-        from gslb.http.tls.renewal import RenewalCheck  # noqa: PLC0415 - see above
-
         new = read_pair(self.pair)
         check = RenewalCheck(time.time())
         old = self.material

@@ -51,6 +51,9 @@ from gslb.runtime.shared_memory import (
     STATUS_NUMBER,
     Row,
 )
+lazy from gslb.node.worker.dns_plane import DnsPlane
+lazy from gslb.node.worker.frontdoor_plane import FrontDoorPlane
+lazy from gslb.node.worker.region_plane import RegionPlane
 
 BEAT_INTERVAL_S = 0.25
 DRAIN_GRACE_S = 10.0
@@ -329,15 +332,9 @@ class Worker:
 def _create_plane(context: NodeContext, index: int, row: Row, send: Send) -> DataPlane:
     """Create the data plane. A node imports only the planes that it needs: see preload.py."""
     if row.serves == DNS:
-        from gslb.node.worker.dns_plane import DnsPlane  # noqa: PLC0415 - see above
-
         return DnsPlane(context, index, row, send)
     if row.serves == HTTP:
-        from gslb.node.worker.frontdoor_plane import FrontDoorPlane  # noqa: PLC0415 - see above
-
         return FrontDoorPlane(context, index, row, send)
-    from gslb.node.worker.region_plane import RegionPlane  # noqa: PLC0415 - see above
-
     return RegionPlane(context, index, row, send)
 
 

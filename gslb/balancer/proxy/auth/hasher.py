@@ -14,6 +14,9 @@ import sys
 import time
 from typing import NamedTuple
 
+lazy import bcrypt  # no other process needs it
+lazy from passlib.context import CryptContext
+
 from gslb.common.subprocesses import kill_process, start_helper
 from gslb.common.time_limit import TimeLimit
 
@@ -61,9 +64,6 @@ class Hasher:
 
 
 def _serve() -> None:
-    import bcrypt  # noqa: PLC0415 - no other process needs it
-    from passlib.context import CryptContext  # noqa: PLC0415 - the same
-
     others = CryptContext(
         ["apr_md5_crypt", "md5_crypt", "sha256_crypt", "sha512_crypt", "ldap_sha1"]
     )

@@ -44,6 +44,10 @@ from gslb.model import Balancer, BuiltinLimit, Server, ServerTls
 from gslb.model.server_address import server_address, unix_path
 from gslb.model.units import host_port
 
+# A node without HTTP/2 must not load nghttp2: see node/preload.py.
+lazy from gslb.balancer.proxy.servers.http2.connection import open_stream
+lazy from gslb.balancer.proxy.servers.http2.upstream import Http2Upstream
+
 # A connect that takes too long checks this often whether its request can go elsewhere.
 RECHECK_S = 1.0
 
@@ -291,10 +295,6 @@ class Connector:
 
         # Upgrades use HTTP/1.1, because few servers accept WebSockets over HTTP/2.
         if connections.http2 and not (request is not None and request.wants_upgrade):
-            # A node without HTTP/2 must not load nghttp2: see node/preload.py.
-            from gslb.balancer.proxy.servers.http2.connection import open_stream  # noqa: PLC0415 - see above
-            from gslb.balancer.proxy.servers.http2.upstream import Http2Upstream  # noqa: PLC0415 - see above
-
             stream = Http2Upstream(connections)
             stream.keep_until = keep_until
             connect = partial(self._open, dial, HTTP2)

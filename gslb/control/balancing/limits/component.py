@@ -12,7 +12,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from gslb.balancer.limits.rate import RateCounter, Usage, counter_of
 from gslb.common.events import emit
@@ -28,9 +27,7 @@ from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import LimitUsage
 from gslb.runtime.publisher import Publisher
-
-if TYPE_CHECKING:
-    from gslb.control.balancing.limits.redis import RedisLimits
+lazy from gslb.control.balancing.limits.redis import RedisLimits
 
 BATCH_MAX = 1024  # counters in one script
 PENDING_MAX = 16_384  # counters that wait for Redis; further ones are only counted locally
@@ -91,9 +88,6 @@ class SharedLimits(Component):
         return next(iter(config.state.redis), "")
 
     def _connect(self, url: str, cluster: str, region: str, own_host: OwnHost) -> None:
-        # This import takes 0.15 s, and many nodes don't need it.
-        from gslb.control.balancing.limits.redis import RedisLimits  # noqa: PLC0415 - see above
-
         self._redis = RedisLimits(url, cluster, region, own_host)
         self._task = keep_running("sharing rate limits", partial(self._share, self._redis))
 

@@ -13,7 +13,6 @@ import math
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from gslb.balancer.sessions.stickiness import WAIT_MAX_S, StickTable
 from gslb.common.json_documents import JsonObject, from_json, json_fields
@@ -27,10 +26,13 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import FoundSessions, Sessions, WantSessions
 from gslb.runtime.publisher import Publisher
 from gslb.store.signatures import Signer
-
-if TYPE_CHECKING:
-    from gslb.control.balancing.sessions.records import SessionRecord
-    from gslb.control.balancing.sessions.store import SessionStore
+lazy from gslb.control.balancing.sessions.records import (
+    OWN_MAX,
+    SHARED_MAX,
+    RedisSessions,
+    SessionRecord,
+)
+lazy from gslb.control.balancing.sessions.store import SessionStore
 
 # The sessions of all pools that a new worker or the next control process gets. A worker loads them
 # in 0.1 s.
@@ -120,10 +122,6 @@ class SessionSync(Component):
             self._store = self._open_store(urls, plan)
 
     def _open_store(self, urls: Sequence[str], plan: Plan) -> SessionStore:
-        # These imports take 0.15 s, and many nodes don't need them.
-        from gslb.control.balancing.sessions.records import OWN_MAX, SHARED_MAX, RedisSessions  # noqa: PLC0415 - see above
-        from gslb.control.balancing.sessions.store import SessionStore  # noqa: PLC0415 - see above
-
         config = self._plans.config
         signer = Signer(
             plan.cluster, config.secrets.cluster, required=config.state.require_signatures
@@ -240,9 +238,6 @@ class SessionSync(Component):
         self, pool: str, sessions: Iterable[tuple[bytes, str, int]]
     ) -> list[SessionRecord]:
         """Return the Redis records for sessions, which are as in `_newest_sessions`."""
-        # `_open_store` has already loaded this module.
-        from gslb.control.balancing.sessions.records import SessionRecord  # noqa: PLC0415 - see above
-
         region = self._context.region
         kept_s = self._tables[pool].sticky.kept_s
         return [

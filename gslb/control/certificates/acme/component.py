@@ -13,7 +13,6 @@ import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import astuple, replace
 from functools import cached_property
-from typing import TYPE_CHECKING
 
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, to_json
@@ -52,9 +51,8 @@ from gslb.model.listeners import AUTOMATIC_NAMES_MAX
 from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
-
-if TYPE_CHECKING:
-    from gslb.control.certificates.acme.envelopes import KeyExchange
+lazy from gslb.control.certificates.acme import envelopes
+lazy from gslb.http.tls.loader import read_pair
 
 TICK_S = 0.5
 # Certificates of names that were removed are kept until they expire, for a rollback.
@@ -128,10 +126,8 @@ class AutomaticCertificates(Component):
         members.watch(self._on_change, INVENTORY, DELIVERIES, ISSUER)
 
     @cached_property
-    def _exchange(self) -> KeyExchange:
-        from gslb.control.certificates.acme.envelopes import KeyExchange  # noqa: PLC0415 - 17 MB that others do not need
-
-        return KeyExchange()
+    def _exchange(self) -> envelopes.KeyExchange:
+        return envelopes.KeyExchange()
 
     def configure(self, plan: Plan) -> None:
         if self._plans.config is self._config:
@@ -234,13 +230,12 @@ class AutomaticCertificates(Component):
 
     def _read_files(self, addresses: Iterable[str]) -> Iterator[HeldCertificate]:
         """Yield the certificates that these listeners have had."""
-        from gslb.control.certificates.acme.envelopes import from_files  # noqa: PLC0415 - see _exchange
-        from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - the same
-
         for address in sorted(addresses):
             for pair in self._files[address]:
                 try:
-                    yield from_files(self._watcher.keys.pairs.get(pair) or read_pair(pair))
+                    yield envelopes.from_files(
+                        self._watcher.keys.pairs.get(pair) or read_pair(pair)
+                    )
                 except TlsError as error:
                     log.warning("%s can't keep its previous certificate: %s", address, error)
 
@@ -300,11 +295,11 @@ class AutomaticCertificates(Component):
 
     async def _switch(self, name: str, old: HeldCertificate, new: HeldCertificate) -> None:
         """Use a new certificate, unless clients trust only the old one and that isn't revoked."""
-        from gslb.control.certificates.acme.envelopes import loses_trust  # noqa: PLC0415 - see _exchange
-
         authorities = self._watcher.keys.authorities.get(self._plans.config.probe.ca)
         # Loading the system's CAs takes 30 ms.
-        reason = await asyncio.to_thread(loses_trust, _material(old), _material(new), authorities)
+        reason = await asyncio.to_thread(
+            envelopes.loses_trust, _material(old), _material(new), authorities
+        )
         if self.newest.get(name) is not new or self._in_use(name) is not old:
             return
         if reason and not self._is_leaked(old):
@@ -404,8 +399,6 @@ class AutomaticCertificates(Component):
 
     def _open(self, delivery: KeyDelivery, sender: CertificatePeer) -> HeldCertificate | None:
         """Return the certificate in a delivery, if it is for this node and passes all checks."""
-        from gslb.control.certificates.acme import envelopes  # noqa: PLC0415 - see _exchange
-
         public = delivery.public
         encrypted = delivery.keys.get(self._context.node)
         if not encrypted or public.name not in self._held_names:

@@ -18,7 +18,6 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 from gslb.admin.handlers import Operations
 from gslb.common.events import emit
@@ -61,9 +60,8 @@ from gslb.model import Plan
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
-
-if TYPE_CHECKING:
-    from gslb.control.certificates.acme.client import AcmeClient
+lazy from gslb.control.certificates.acme import envelopes
+lazy from gslb.control.certificates.acme.client import AcmeClient  # most nodes never need it
 
 TICK_S = 0.5
 CALL_MAX_S = 90.0  # for a few requests to the CA
@@ -76,8 +74,6 @@ log = logging.getLogger("gslb.certificates")
 
 def connect(settings: AcmeSection, account_key: str) -> AcmeClient:
     """Open a session with the CA. The simulator replaces this function."""
-    from gslb.control.certificates.acme.client import AcmeClient  # noqa: PLC0415 - most nodes never need it
-
     return AcmeClient(settings, account_key)
 
 
@@ -430,8 +426,6 @@ class CertificateIssuer(Component):
         self, ca: AcmeClient, entry: AutomaticName, servers: list[Address], renewal: _Renewal
     ) -> HeldCertificate:
         """Lead one order to its checked certificate, which has a new key. Raises OrderError."""
-        from gslb.control.certificates.acme import envelopes  # noqa: PLC0415 - 17 MB that others do not need
-
         name = entry.name
         source = self._source
         old = self._certificates.newest.get(name)
@@ -516,8 +510,6 @@ class CertificateIssuer(Component):
     async def _connect(self) -> AcmeClient:
         settings = self._plans.config.acme
         if not self._account_key:
-            from gslb.control.certificates.acme import envelopes  # noqa: PLC0415 - see _issue
-
             node_key = self._plans.config.secrets.node
             self._account_key = (
                 envelopes.account_key_of(node_key) if node_key else envelopes.new_key()
@@ -630,10 +622,8 @@ class CertificateIssuer(Component):
         return DeactivationResponse(had_account=False)
 
     async def _deactivate(self, body: DeactivationRequest) -> DeactivationResponse:
-        from gslb.control.certificates.acme.envelopes import account_key_of  # noqa: PLC0415 - see _issue
-
         self._preview_deactivation(body)
-        key = account_key_of(body.node_key)
+        key = envelopes.account_key_of(body.node_key)
         try:
             ca = await self._call(partial(connect, self._plans.config.acme, key))
             had_account = await self._call(ca.deactivate)

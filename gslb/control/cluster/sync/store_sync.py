@@ -8,7 +8,6 @@ import secrets
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.common.tasks import keep_running
@@ -27,9 +26,7 @@ from gslb.store.encoding import Rejected, decode_heartbeat
 from gslb.store.replay import SENDER_S, ReplayGuard
 from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
-
-if TYPE_CHECKING:
-    from gslb.control.cluster.sync.endpoint import StoreEndpoint
+lazy from gslb.control.cluster.sync.endpoint import StoreEndpoint
 
 INTERVAL_S = 1.0  # between two heartbeats; the nearest server is also read halfway
 HURRY_GAP_S = 0.1  # between two heartbeats that come early
@@ -89,9 +86,7 @@ class StoreSync:
         self._endpoints = [self._open(*entry) for entry in enumerate(dict.fromkeys(urls))]
 
     def _open(self, number: int, url: str) -> StoreEndpoint:
-        from gslb.control.cluster.sync import endpoint  # noqa: PLC0415 - 0.15 s, not always needed
-
-        return endpoint.StoreEndpoint(number, url, self._signer.cluster, self)
+        return StoreEndpoint(number, url, self._signer.cluster, self)
 
     def configure(self, config: Config, senders: Senders) -> None:
         """Apply the keys of a configuration, and the senders that it lists."""

@@ -32,6 +32,7 @@ from gslb.model.dnssec import (
     StaticSignatures,
     ZoneKeys,
 )
+lazy from gslb.control.dns.dnssec.private_keys import PrivateKey  # only signers need it
 
 NEVER_S = 2**32  # the expiry of a table without signatures
 
@@ -159,9 +160,6 @@ class _TableBuilder:
     """Builds the table of one job. Raises SigningError if a key can't be used."""
 
     def __init__(self, terms: SigningTerms) -> None:
-        # Control imports the jobs, too, but only the signer needs the cryptographic libraries.
-        from gslb.control.dns.dnssec.private_keys import PrivateKey  # noqa: PLC0415 - see above
-
         self._terms = terms
         self._origin = wire_name(terms.zone)
         keys = (terms.keys.zone_key, *terms.keys.key_set_keys)
