@@ -1,28 +1,24 @@
 """Builds the components of the control process, and lists them in their order.
 
-To add a feature, add its component to the list at the end of `Components.__init__`.
+To add a feature, add its component to the list at the end of `Components.__init__`. The
+components of only one role are imported lazily, so that a node of the other role doesn't load them.
 """
 
 from collections.abc import Mapping, Sequence
 from functools import partial
 
+import gslb.control.balancing.autoscaling.models  # every node declares all shared values
+import gslb.control.balancing.servers.replication  # noqa: F401 - the same
 from gslb.balancer.server_stats import NOTHING, ServerStats
 from gslb.common.signals import Signal
 from gslb.control.alerts.component import AlertManager
 from gslb.control.balancing.autoscaling.api import ScalingApi
-from gslb.control.balancing.autoscaling.component import Autoscaler
-from gslb.control.balancing.autoscaling.pool_views import PoolViews
 from gslb.control.balancing.limits.component import SharedLimits
 from gslb.control.balancing.limits.server_limits import ServerLimits
 from gslb.control.balancing.passwords import PasswordWatcher
 from gslb.control.balancing.servers.api import ServersApi
-from gslb.control.balancing.servers.component import ServerRegistry
-from gslb.control.balancing.servers.discovery import ServerDiscovery
-from gslb.control.balancing.servers.host_names import ServerHostNames
 from gslb.control.balancing.sessions.component import SessionSync
-from gslb.control.certificates.acme.challenges import DnsChallenges
 from gslb.control.certificates.acme.component import AutomaticCertificates
-from gslb.control.certificates.acme.issuer import CertificateIssuer
 from gslb.control.certificates.component import CertificateWatcher, files_in_use
 from gslb.control.cluster.nodes.component import NodeMonitor
 from gslb.control.cluster.nodes.host_resources import HostMonitor
@@ -33,7 +29,6 @@ from gslb.control.cluster.sync.component import ReportSync
 from gslb.control.dns.claims.component import ClaimSync
 from gslb.control.dns.dnssec.keys import DnssecKeys
 from gslb.control.dns.dnssec.signing import ZoneSigning
-from gslb.control.dns.floods.component import FloodControl
 from gslb.control.dns.zones.component import UpdateControl
 from gslb.control.failback.monitor import FailbackMonitor
 from gslb.control.failback.witnesses import Witnesses
@@ -64,7 +59,6 @@ from gslb.control.overrides.previews import OverridePreviews
 from gslb.control.overrides.server_wait_api import ServerWaits
 from gslb.control.overrides.what_if import WhatIf
 from gslb.control.plans.component import Plans
-from gslb.control.plans.prefix_tables import PrefixTables
 from gslb.control.preflight.api import PreflightApi
 from gslb.control.problems.component import ProblemList
 from gslb.control.rollout.api import RolloutApi
@@ -76,7 +70,6 @@ from gslb.control.rollout.geo_updates import GeoUpdates
 from gslb.control.rollout.host_files import HostFiles
 from gslb.control.rollout.reload_api import ReloadApi
 from gslb.control.rollout.server_precheck import ServerPreCheck
-from gslb.control.rollout.sign_on_check import SignOnMonitor
 from gslb.control.rollout.start_wait import StartWaitControl
 from gslb.control.state_files import StateFiles
 from gslb.control.status.api import TOTALS, AdminView
@@ -86,14 +79,12 @@ from gslb.control.status.config_api import ConfigApi
 from gslb.control.status.dashboard_feed import DashboardFeed
 from gslb.control.status.explain_api import ExplainApi
 from gslb.control.status.history.api import HistoryApi
-from gslb.control.status.history.client_move_events import ClientMoves
 from gslb.control.status.history.component import History
 from gslb.control.status.history.drill_verdicts import DrillVerdictApi
 from gslb.control.status.history.problem_events import ProblemEvents
 from gslb.control.status.query_rate import QueryRate
 from gslb.control.status.server_history_api import ServerHistoryApi
 from gslb.control.status.server_table_api import ServerTables
-from gslb.control.traffic.history.component import ServerHistory
 from gslb.control.traffic.sampler import TrafficSampler
 from gslb.health.probing.prober import Prober
 from gslb.model import ServerKey, ZoneUpdates
@@ -105,6 +96,18 @@ from gslb.runtime.link import unpack
 from gslb.runtime.messages import FailedTasks
 from gslb.runtime.publisher import Publisher
 from gslb.steering.standbys import is_idle_standby
+lazy from gslb.control.balancing.autoscaling.component import Autoscaler
+lazy from gslb.control.balancing.autoscaling.pool_views import PoolViews
+lazy from gslb.control.balancing.servers.component import ServerRegistry
+lazy from gslb.control.balancing.servers.discovery import ServerDiscovery
+lazy from gslb.control.balancing.servers.host_names import ServerHostNames
+lazy from gslb.control.certificates.acme.challenges import DnsChallenges
+lazy from gslb.control.certificates.acme.issuer import CertificateIssuer
+lazy from gslb.control.dns.floods.component import FloodControl
+lazy from gslb.control.plans.prefix_tables import PrefixTables
+lazy from gslb.control.rollout.sign_on_check import SignOnMonitor
+lazy from gslb.control.status.history.client_move_events import ClientMoves
+lazy from gslb.control.traffic.history.component import ServerHistory
 
 
 class Components:

@@ -10,10 +10,10 @@ import time
 from collections.abc import Callable, Sequence
 
 from gslb.common.text import some_names
-from gslb.control.balancing.servers.discovery import ServerDiscovery
 from gslb.control.health.probes import Probes
 from gslb.control.health.target_names import TargetNames
 from gslb.runtime.component import Component
+lazy from gslb.control.balancing.servers.discovery import ServerDiscovery
 
 # Enough to repeat a failed lookup, and then to find a dead server among 10,000.
 FIRST_CHECKS_MAX_S = 30.0

@@ -4,7 +4,11 @@ They then share one copy. An import after the fork also costs several times its 
 it writes to the pages of the modules that it uses. And a worker that is replaced after an upgrade
 has changed the files still runs the version of its node.
 
-The code that only control needs is imported there, after the fork.
+So a `lazy import` in the code of workers must name a module that is loaded by then. Otherwise its
+first use would also pause a worker's event loop.
+
+The code that only control needs is imported there, after the fork. Importing it before takes 7 MiB
+more: the supervisor would keep the original of each page that control writes to.
 """
 
 import importlib

@@ -41,7 +41,6 @@ from gslb.control.alerts.models import (
     Notification,
     SilenceSummary,
 )
-from gslb.control.alerts.notifications import AlertReceiver
 from gslb.control.alerts.rules import Alerts, headline
 from gslb.control.alerts.silences import Silence, Silences
 from gslb.control.cluster.members import Member, Members
@@ -55,6 +54,7 @@ from gslb.model.problems import Problem, Subject
 from gslb.model.units import iso_time
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
+lazy from gslb.control.alerts.notifications import AlertReceiver
 
 TICK_S = 1.0
 REMIND_S = 60.0  # Alertmanager forgets an alert after its `resolve_timeout`, 5 min

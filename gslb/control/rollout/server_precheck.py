@@ -21,7 +21,6 @@ from gslb.balancer.own_address import is_loopback
 from gslb.common.resolver.client import NoReply
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import RegionFile
-from gslb.control.balancing.servers.discovery import resolve
 from gslb.control.health.prober_process import RemoteProber
 from gslb.control.health.probes import Probes
 from gslb.control.health.region_monitor import region_target
@@ -42,6 +41,7 @@ from gslb.model.findings import ConfigFinding
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 from gslb.runtime.sockets import is_local, split
+lazy from gslb.control.balancing.servers.discovery import resolve
 lazy from gslb.http.tls.loader import read_authorities, read_pair
 
 # A server must pass its check within this time, unless its failures decide sooner.

@@ -18,7 +18,6 @@ from gslb.control.cluster.members import Members
 from gslb.control.plans.component import Plans
 from gslb.control.status.history.models import PeriodQuery
 from gslb.control.status.history.period import period
-from gslb.control.traffic.history.component import ServerHistory
 from gslb.control.traffic.history.models import (
     HISTORY_REPLIES,
     HISTORY_REQUESTS,
@@ -34,6 +33,7 @@ from gslb.model.identifiers import region_of_node
 from gslb.model.keys import doc
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
+lazy from gslb.control.traffic.history.component import ServerHistory
 
 WAIT_S = 25.0  # for all replies; a node takes several seconds to read a full database
 POLL_S = 0.1

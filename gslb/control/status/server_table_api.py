@@ -18,7 +18,6 @@ from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import ClusterServersQuery
 from gslb.balancer.server_stats import NOTHING
 from gslb.common.tasks import keep_running
-from gslb.control.balancing.servers.component import ServerRegistry
 from gslb.control.cluster.members import Members
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.plans.component import Plans
@@ -44,6 +43,7 @@ from gslb.model.server_address import server_address
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.long_lists import in_turns
+lazy from gslb.control.balancing.servers.component import ServerRegistry
 
 SUBSCRIPTION_S = 15.0  # how long a region's tables are requested after the last API request
 RENEW_S = 2.0  # the shortest interval between two shared tables

@@ -51,9 +51,7 @@ from gslb.runtime.shared_memory import (
     STATUS_NUMBER,
     Row,
 )
-lazy from gslb.node.worker.dns_plane import DnsPlane
-lazy from gslb.node.worker.frontdoor_plane import FrontDoorPlane
-lazy from gslb.node.worker.region_plane import RegionPlane
+lazy from gslb.node.worker import dns_plane, frontdoor_plane, region_plane
 
 BEAT_INTERVAL_S = 0.25
 DRAIN_GRACE_S = 10.0
@@ -332,10 +330,10 @@ class Worker:
 def _create_plane(context: NodeContext, index: int, row: Row, send: Send) -> DataPlane:
     """Create the data plane. A node imports only the planes that it needs: see preload.py."""
     if row.serves == DNS:
-        return DnsPlane(context, index, row, send)
+        return dns_plane.DnsPlane(context, index, row, send)
     if row.serves == HTTP:
-        return FrontDoorPlane(context, index, row, send)
-    return RegionPlane(context, index, row, send)
+        return frontdoor_plane.FrontDoorPlane(context, index, row, send)
+    return region_plane.RegionPlane(context, index, row, send)
 
 
 async def _main(context: NodeContext, index: int, channel: socket.socket) -> int:

@@ -1,10 +1,10 @@
 """The endpoint `GET /scaling` of the admin API."""
 
 from gslb.admin.handlers import Operations
-from gslb.control.balancing.autoscaling.component import Autoscaler
 from gslb.control.balancing.autoscaling.responses import ScalingOverview
 from gslb.control.balancing.servers.api import no_servers
 from gslb.runtime.component import Component
+lazy from gslb.control.balancing.autoscaling.component import Autoscaler
 
 
 class ScalingApi(Component):

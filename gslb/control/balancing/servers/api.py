@@ -11,7 +11,6 @@ from aiohttp import web
 from gslb.admin.handlers import IDENTITY, Operations, Reply
 from gslb.admin.request_schema import ServersQuery
 from gslb.common.json_documents import json_fields
-from gslb.control.balancing.servers.component import ServerRegistry
 from gslb.control.balancing.servers.models import NewServer, ServerChange
 from gslb.control.balancing.servers.overlay import CHANGEABLE
 from gslb.control.balancing.servers.responses import (
@@ -26,6 +25,7 @@ from gslb.errors import ChangeRefused
 from gslb.model import ServerKey
 from gslb.runtime.component import Component
 from gslb.runtime.long_lists import in_turns
+lazy from gslb.control.balancing.servers.component import ServerRegistry
 
 _RESET = ServerChange(**dict.fromkeys(CHANGEABLE))  # None restores the configured value
 SERVER_PATH = "/servers/{pool}/{server_id}"

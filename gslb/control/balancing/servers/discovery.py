@@ -17,18 +17,22 @@ from gslb.common.resolver.client import NoReply
 from gslb.common.tasks import keep_running
 from gslb.common.text import counted, quoted
 from gslb.control.balancing.servers.dns_lookup import DnsLookup
-from gslb.control.balancing.servers.endpoint_slices import PODS_MAX, servers_at_pods, within_limit
 from gslb.control.balancing.servers.responses import DiscoveryStatus, PoolDiscovery
 from gslb.control.balancing.servers.rotation import Rotation
 from gslb.control.plans.component import Plans
 from gslb.errors import KubernetesError
-from gslb.kubernetes.client import KubernetesClient
-from gslb.kubernetes.objects import ENDPOINT_SLICES, SERVICE_LABEL, EndpointSlice
-from gslb.kubernetes.reflector import Reflector
 from gslb.model import Discovery, Plan, Server
 from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
+lazy from gslb.control.balancing.servers.endpoint_slices import (
+    PODS_MAX,
+    servers_at_pods,
+    within_limit,
+)
+lazy from gslb.kubernetes.client import KubernetesClient
+lazy from gslb.kubernetes.objects import ENDPOINT_SLICES, SERVICE_LABEL, EndpointSlice
+lazy from gslb.kubernetes.reflector import Reflector
 
 # The next lookup follows after the records' TTL, within these limits.
 INTERVAL_MIN_S = 1.0

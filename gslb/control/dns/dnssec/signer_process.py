@@ -14,8 +14,8 @@ from typing import cast
 
 from gslb.common.linux import end_with_parent
 from gslb.common.subprocesses import kill_process, start_helper
-from gslb.control.dns.dnssec.jobs import OpenZones, SigningJob
 from gslb.errors import SigningError
+lazy from gslb.control.dns.dnssec.jobs import OpenZones, SigningJob
 
 _LENGTH_BYTES = 8
 

@@ -23,20 +23,7 @@ from gslb.common.tasks import keep_running
 from gslb.common.text import some_names
 from gslb.config.schema.config import Config
 from gslb.control.dns.dnssec.cache import SignatureCache
-from gslb.control.dns.dnssec.combinations import (
-    COMBINATIONS_MAX,
-    ClientClasses,
-    has_limit,
-    health_for_combinations,
-)
 from gslb.control.dns.dnssec.content import ContentInputs, SignedPlan
-from gslb.control.dns.dnssec.jobs import (
-    OpenZone,
-    SignCombinations,
-    SignDynamic,
-    SigningTerms,
-    SignStatic,
-)
 from gslb.control.dns.dnssec.keys import DnssecKeys
 from gslb.control.dns.dnssec.problems import signing_problem
 from gslb.control.dns.dnssec.rrsets import ZoneSource
@@ -66,6 +53,19 @@ from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import NewSignatures
 from gslb.runtime.publisher import Publisher
+lazy from gslb.control.dns.dnssec.combinations import (
+    COMBINATIONS_MAX,
+    ClientClasses,
+    has_limit,
+    health_for_combinations,
+)
+lazy from gslb.control.dns.dnssec.jobs import (
+    OpenZone,
+    SignCombinations,
+    SignDynamic,
+    SigningTerms,
+    SignStatic,
+)
 
 CHECK_INTERVAL_S = 1.0
 RETRY_S = 5.0  # the pause before a job that has failed is tried again
