@@ -4,10 +4,10 @@ They carry everything that is needed to respond, so the code that handles them o
 them. This module imports nothing from gslb, and any module may import it.
 """
 
-import difflib
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
+lazy import difflib
 
 # The systemd units have a dynamic user, which owns no file. So they can't read one with mode 0600.
 SECRET_PERMISSIONS = "give it the node's group (gslb with systemd) and the mode 0640"  # noqa: S105 - a remedy

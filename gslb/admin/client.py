@@ -35,8 +35,8 @@ from gslb.common import logs
 from gslb.common.host_errors import describe_os_error
 from gslb.common.json_documents import JsonObject, from_json
 from gslb.errors import GslbError
-from gslb.http.tls.outbound import tls_context
 from gslb.model import UNIX
+lazy from gslb.http.tls.outbound import tls_context
 
 TIMEOUT_S = 5.0
 RESPONSE_MAX_BYTES = 64 << 20

@@ -24,12 +24,11 @@ from hashlib import sha256
 
 from multidict import MultiMapping
 
-from gslb.balancer.routing.rewrite import FORWARDING
-from gslb.http.client_address import parse_address
-from gslb.http.request import host_name
 from gslb.model import Operator, Scope
+lazy from gslb.balancer.routing.rewrite import FORWARDING
+lazy from gslb.http.client_address import parse_address
+lazy from gslb.http.request import host_name
 
-_PROXY_FIELDS = FORWARDING | {"via"}  # a request with one of these has come through a proxy
 V1 = "/v1"  # the prefix of all paths, except those for monitoring and browsers
 # The prefix of the dashboard's static files. The dashboard itself is at /.
 DASHBOARD_PREFIX = "/page/"
@@ -181,7 +180,8 @@ def denial(
         return _authenticated_denial(request, identity)
     if request.is_open(metrics=metrics):
         return None
-    if not request.is_local or _PROXY_FIELDS & {name.lower() for name in request.headers}:
+    proxy_fields = FORWARDING | {"via"}  # a request with one of these has come through a proxy
+    if not request.is_local or proxy_fields & {name.lower() for name in request.headers}:
         return Denial("without a token, only this host may send requests", sign_in=True)
     host = request.headers.get("Host", "localhost")
     if parse_address(host) is None and host_name(host).lower() != "localhost":

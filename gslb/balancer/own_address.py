@@ -10,9 +10,10 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
 from gslb.http.client_address import parse_address
-from gslb.model import Address, Pool
+from gslb.model import Address
 from gslb.model.identifiers import ServerKey
 from gslb.model.listeners import ADMIN_SOCKET_PREFIX
+lazy from gslb.model import Pool
 
 HostPort = tuple[str, int]
 _LOOPBACK = (ipaddress.IPv4Address("127.0.0.1"), ipaddress.IPv6Address("::1"))

@@ -24,11 +24,11 @@ from gslb.cli import options
 from gslb.cli.answers import is_local, request_first
 from gslb.cli.layout import echo
 from gslb.cli.running_nodes import ask_node, nodes_of_loaded_files
-from gslb.config.files.deploy_keys import has_public_keys
 from gslb.config.files.texts import NAME_FOLDER, ConfigTexts, Revision
 from gslb.errors import GslbError
 from gslb.model import NodeId
 lazy from gslb.cli.nodes_in_files import nodes_in_files  # it imports the schema
+lazy from gslb.config.files.deploy_keys import has_public_keys
 
 # Nodes
 

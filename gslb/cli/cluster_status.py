@@ -5,8 +5,8 @@ import time
 from collections.abc import Mapping
 from functools import partial
 
-from rich.live import Live
 from rich.text import Text
+lazy from rich.live import Live
 
 from gslb.admin.access_file import AdminUrl
 from gslb.cli import render

@@ -14,7 +14,6 @@ from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.cluster import node_urls
 from gslb.cli.layout import echo
 from gslb.cli.options import node_options
-from gslb.cli.status_screen import describe_event
 from gslb.common.text import percent
 from gslb.control.status.history.models import (
     READ_MAX,
@@ -25,6 +24,7 @@ from gslb.control.status.history.models import (
 )
 from gslb.control.status.history.period import period
 from gslb.errors import GslbError
+lazy from gslb.cli.status_screen import describe_event
 
 LINES_MAX = 100  # event lines shown without --from
 NODE_WIDTH = 18  # a longer name shifts only its own line

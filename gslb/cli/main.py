@@ -20,11 +20,11 @@ from gslb import __version__
 from gslb.cli.layout import HelpFormatter, echo, verbatim
 from gslb.cli.options import config_option, is_in_operator_folder, is_sample, state_option, together
 from gslb.cli.process import normalize_process, prepare_node_process
-from gslb.common import linux
 from gslb.common.host_errors import describe_os_error, describe_shortage
 from gslb.errors import ConfigError, GslbError, UnknownName
 lazy from gslb.cli.hosts import start_advice
 lazy from gslb.cli.sample import missing_servers_note
+lazy from gslb.common import linux
 lazy from gslb.node.start import run_node
 lazy from gslb.node.watcher import run_watcher
 

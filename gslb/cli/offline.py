@@ -3,20 +3,20 @@
 import time
 from pathlib import Path
 
-from gslb.admin.explanation import Explanation
-from gslb.admin.request_explanation import UrlRequest
 from gslb.cli.cluster import current_texts
 from gslb.cli.layout import echo
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load_settings
 from gslb.config.schema.config import Config
-from gslb.control.status.country_lookup import look_up
-from gslb.control.status.explain import ExplainInput
-from gslb.control.status.explain_request import RequestExplainer
 from gslb.errors import GeoError
 from gslb.model import Status, World
 from gslb.steering.geo.database import AsnDatabase, Database
-from gslb.steering.geo.locate import Locator
+lazy from gslb.admin.explanation import Explanation
+lazy from gslb.admin.request_explanation import UrlRequest
+lazy from gslb.control.status.country_lookup import look_up
+lazy from gslb.control.status.explain import ExplainInput
+lazy from gslb.control.status.explain_request import RequestExplainer
+lazy from gslb.steering.geo.locate import Locator
 
 
 def open_databases(config: Config) -> tuple[Database | None, AsnDatabase | None]:

@@ -19,12 +19,9 @@ from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, reque
 from gslb.cli.cluster import find_access, node_urls
 from gslb.cli.layout import echo
 from gslb.cli.options import duration, node_options, together
-from gslb.cli.server_wait import wait_for_servers
 from gslb.cli.terminal import Output, escape
 from gslb.common.json_documents import from_json, json_fields
 from gslb.common.text import some_names
-from gslb.control.cluster.nodes.models import NodeStatus
-from gslb.control.cluster.sync.models import StoreEndpointStatus, StoreStatus
 from gslb.control.overrides.models import (
     DrainCost,
     DrainReport,
@@ -33,12 +30,15 @@ from gslb.control.overrides.models import (
     OverrideList,
     OverrideRequest,
 )
-from gslb.control.overrides.preview_responses import OverridePreview
-from gslb.control.overrides.wording import cost_effects, safety_effects
 from gslb.errors import GslbError
 from gslb.health.overrides import PERCENT_MAX, ActiveOverride, matches, weight_action
 from gslb.model import NodeId, OverrideTarget
 from gslb.model.keys import fields_of
+lazy from gslb.cli.server_wait import wait_for_servers
+lazy from gslb.control.cluster.nodes.models import NodeStatus
+lazy from gslb.control.cluster.sync.models import StoreEndpointStatus, StoreStatus
+lazy from gslb.control.overrides.preview_responses import OverridePreview
+lazy from gslb.control.overrides.wording import cost_effects, safety_effects
 
 NOT_FOUND = 404
 COST_TIMEOUT_S = 3.0  # estimating the cost of a drain must not delay the override for longer

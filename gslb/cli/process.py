@@ -6,8 +6,7 @@ import signal
 import stat
 import sys
 
-from gslb.common import node_signals
-lazy from gslb.common import standard_error  # other commands don't need asyncio
+lazy from gslb.common import node_signals, standard_error
 
 
 def normalize_process() -> None:

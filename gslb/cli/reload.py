@@ -21,11 +21,11 @@ from gslb.cli.options import accept_findings_option, node_options
 from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.config.files.deploy_keys import PUBLIC_FILE, has_public_keys
-from gslb.config.files.zone_cache import NoZones
 from gslb.control.cluster.nodes.models import NodeStatus
 from gslb.control.cluster.sync.models import StoreStatus
 from gslb.control.rollout.models import ConfigurationState, RolloutOverview, RolloutStatus
 from gslb.errors import ConfigError, GslbError
+lazy from gslb.config.files.zone_cache import NoZones
 lazy from gslb.config.load import load  # it imports the schema
 
 RESTART_MAX_S = 180.0  # an overloaded node allows its dry run more time

@@ -4,7 +4,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from gslb.admin.explanation import (
+from gslb.cli.answers import Responses
+from gslb.cli.terminal import Output, Table, escape
+from gslb.common.text import percent
+lazy from gslb.admin.explanation import (
     FRONT_DOOR,
     ExplainedAnswer,
     ExplainedCountry,
@@ -12,10 +15,7 @@ from gslb.admin.explanation import (
     Explanation,
     NamedLocation,
 )
-from gslb.cli.answers import Responses
-from gslb.cli.terminal import Output, Table, escape
-from gslb.common.text import percent
-from gslb.model import Factor, State
+lazy from gslb.model import Factor, State
 
 if TYPE_CHECKING:  # every command imports this module, and few need these
     from gslb.control.overrides.models import DrainReport

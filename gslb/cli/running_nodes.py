@@ -13,10 +13,10 @@ from gslb.admin import client
 from gslb.admin.config_responses import AdminUrls, NodeAddress, admin_url
 from gslb.cli.answers import is_local
 from gslb.config.files.texts import MAIN_FILE, ConfigTexts
-from gslb.config.files.yaml_reader import FILE_BYTES_MAX, read
 from gslb.errors import GslbError
 from gslb.model.admin_access import EDGE_ADMIN, REGION_ADMIN
 from gslb.model.types import listen_address
+lazy from gslb.config.files.yaml_reader import FILE_BYTES_MAX, read
 
 # A hung node on this host must not delay an urgent command. It keeps its name from the files.
 NAME_TIMEOUT_S = 1.0

@@ -3,8 +3,8 @@
 from dataclasses import dataclass, field
 
 from rich.console import Console  # noqa: TID251 - all others call new_console
-from rich.status import Status
 from rich.text import Text
+lazy from rich.status import Status
 
 from gslb.cli import layout
 

@@ -9,9 +9,12 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Literal, get_args
+from typing import TYPE_CHECKING, Literal, get_args
 
-from gslb.model import Balancer, BuiltinLimit, Plan
+from gslb.model import BuiltinLimit
+
+if TYPE_CHECKING:  # commands import this module, and `dataclass` would resolve a lazy import
+    from gslb.model import Balancer, Plan
 
 OTHER = "other"
 Labels = tuple[str, ...]

@@ -16,7 +16,8 @@ from collections.abc import Iterable, Iterator, Mapping, MutableSequence, Sequen
 from typing import NamedTuple
 
 from gslb.common.metrics import METRICS, OTHER, SECONDS, TIMES, Labels
-from gslb.model import BuiltinLimit, Plan
+from gslb.model import BuiltinLimit
+lazy from gslb.model import Plan
 
 # A row has this many cells, which take 8 bytes each once they are used. Further series count as
 # their metric's "other".

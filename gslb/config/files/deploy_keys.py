@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from gslb.errors import ConfigError, ConfigProblem, GslbError
-from gslb.store.signatures import load_private_key
+lazy from gslb.store.signatures import load_private_key
 
 PRIVATE_FILE = "deploy.key"
 PUBLIC_FILE = "deploy.pub"

@@ -17,11 +17,11 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.health.passive.dns_weight import DNS_ONLY_STEP
-from gslb.health.passive.score_comparison import MARGIN
 from gslb.health.regions.quorum import SelfReportState
 from gslb.model import Factor, PoolSpillover, ServicePool, SpilloverCause, State, TrafficWeight
 from gslb.model.keys import FromText
 from gslb.model.regions import REGIONS_MAX
+lazy from gslb.health.passive.score_comparison import MARGIN
 
 REASON_MAX = 100  # characters of the reason why a probe failed
 FRESH_S = 3.0  # votes and self-reports that are older than this don't count

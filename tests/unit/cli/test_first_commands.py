@@ -45,7 +45,7 @@ def folder(original, tmp_path, monkeypatch):
 )
 def test_no_node_starts_in_the_folder_and_the_advice_works(role, typed, name, monkeypatch):
     started = []
-    monkeypatch.setattr("gslb.node.start.run_node", lambda _, **options: started.append(options))
+    monkeypatch.setattr("gslb.cli.main.run_node", lambda _, **options: started.append(options))
     output = gslb(f"{role} --name {typed}", exit_code=2)
     assert output.startswith("gslb: this is the operator's folder")
     assert ("but oslo and rome" in output) == (typed != name)

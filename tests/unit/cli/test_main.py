@@ -2,8 +2,6 @@
 
 import json
 import re
-import subprocess
-import sys
 import textwrap
 from pathlib import Path
 from types import SimpleNamespace
@@ -19,8 +17,9 @@ from gslb.admin.explanation import ExplainError
 from gslb.cli.delegation import configured
 from gslb.cli.main import cli
 from gslb.common.json_documents import to_json
+from gslb.common.packaged_data import regions_directory
 from tests.support.config.config_files import FILES, loaded, write
-from tests.support.measuring.imports import slow_imports
+from tests.support.measuring.imports import imports, slow_imports
 
 
 @pytest.fixture
@@ -55,11 +54,23 @@ def test_help_lists_the_commands_by_task_without_importing_them(run, monkeypatch
 
 
 def test_help_imports_no_slow_library():
-    command = [sys.executable, "-X", "importtime", "-m", "gslb", "--help"]
-    report = subprocess.run(command, capture_output=True, text=True, check=True).stderr
-    imported = {line.split()[-1] for line in report.splitlines()}
+    imported = imports("-m", "gslb", "--help")
     assert "gslb.cli.main" in imported
-    assert imported & {"pydantic", "rich", "asyncio"} == set()
+    assert imported & {"pydantic", "rich", "asyncio", "ctypes", "logging"} == set()
+
+
+@pytest.mark.slow
+def test_check_imports_no_code_of_a_running_node():
+    imported = imports("-m", "gslb", "check", "--config", str(regions_directory()))
+    assert "gslb.config.compile.plan" in imported
+    assert imported & {"aiohttp", "cryptography", "gslb.control.status"} == set()
+
+
+def test_a_command_that_is_given_its_node_imports_no_yaml_parser(tmp_path):
+    stopped_node = f"unix:{tmp_path}/admin.sock"
+    imported = imports("-m", "gslb", "status", "--node", stopped_node, exit_codes=[2])
+    assert "gslb.cli.node_status" in imported  # a lazy import
+    assert "gslb.config.files.yaml_reader" not in imported
 
 
 def test_commands_that_only_ask_nodes_import_no_slow_module():
