@@ -5,8 +5,9 @@ Plan or Status, and keeps what is known about each server (active requests, the 
 algorithm) by its id. The proxy calls `sweep` periodically, for example to advance slow starts.
 
 A server is *usable* if its health, its breaker and its settings let it get new requests. A usable
-server is *full* at its `max_connections` or while it is overloaded, and otherwise *free*. It is a
-*suspect* if this worker's last connect to it failed or was slow, which shows before any check fails.
+server is *full* at its `max_connections` or its temporary limit, or while it is overloaded, and
+otherwise *free*. It is a *suspect* if this worker's last connect to it failed or was slow, which
+shows before any check fails.
 
 For example, a pool without a queue has four servers: a is down, b is full, c is a suspect, and d is
 well. The algorithm's picker knows b, c and d, and is told to skip b and c. So the request goes to d.
@@ -40,6 +41,7 @@ from gslb.model import (
     Server,
     SlowStart,
     State,
+    TemporaryLimit,
 )
 
 _NOT_READY = (State.DOWN, State.UNKNOWN)
@@ -84,6 +86,7 @@ class PoolState:
         hides_servers: The pool fails open: it has only servers whose checks fail. They are a
             last resort, so sessions must not find them. See `ProxyPool.failing_open`.
         limit_share: See `set_limit_share`.
+        temporary_limits: See `set_temporary_limits`.
         has_slots: Whether any server has `max_connections`.
         has_queue: Whether requests wait for full servers. That needs slots.
     """
@@ -92,6 +95,7 @@ class PoolState:
     hides_servers = False
     has_slots = False
     has_queue = False
+    _has_limits = False  # of either kind
     observe: Callable[[str, float, bool, float], None] | None
     report: Callable[[str, LoadReport, float], None] | None
 
@@ -117,6 +121,7 @@ class PoolState:
         self._active: dict[str, int] = {}
         self._slotless = Counter[str]()  # see `count_slotless`
         self.set_limit_share(WHOLE_LIMIT)
+        self.temporary_limits: Mapping[str, TemporaryLimit] = {}
 
         # Each usable server is either in `_full_servers`, if it has reached `max_connections` or
         # is overloaded, or in `_free_servers`.
@@ -175,6 +180,16 @@ class PoolState:
         self.limit_share = share
         self._share_lower_bound = share.lower_bound
 
+    def set_temporary_limits(self, limits: Mapping[str, TemporaryLimit]) -> None:
+        """Limit servers that have no `max_connections`, by their ids.
+
+        Like a share, these limits may change every second, and only `_is_full` knows them.
+        """
+        for server_id in limits.keys() - self.temporary_limits.keys():
+            self.inflight.put(server_id, self.active(server_id))
+        self.temporary_limits = limits
+        self._has_limits = self.has_slots or bool(limits)
+
     def _begin_slow_starts(
         self,
         pool: Pool,
@@ -222,6 +237,7 @@ class PoolState:
             self._configured = {server.id: server for server in pool.servers}
             self.has_slots = any(server.max_connections for server in pool.servers)
             self.has_queue = self.has_slots and pool.queue is not None
+            self._has_limits = self.has_slots or bool(self.temporary_limits)
 
         # Control may have opened other breakers since this worker took servers out.
         while self._tripped and breaker_room(pool, states, own_breakers, self._tripped) < 0:
@@ -359,15 +375,15 @@ class PoolState:
 
         # `_full_servers` reflects only this worker's requests. Together with those of the other
         # workers, the server may be full nevertheless.
-        if server is not None and server.max_connections and self._is_full(server):
+        if self._has_limits and server is not None and self._is_full(server):
             return self._pick_with_free_slot(server, key, now, tried)
 
         # If the algorithm has given up, take the remaining servers in turn.
         if server is None:
-            for server_id in self._free_servers:
-                if server_id not in tried:
+            for server_id, candidate in self._free_servers.items():
+                if server_id not in tried and not self._is_full(candidate):
                     self._free_servers[server_id] = self._free_servers.pop(server_id)
-                    return self._free_servers[server_id]
+                    return candidate
         return server
 
     def _pick_starting(self, chosen: Server | None, skip: Container[str]) -> Server | None:
@@ -393,21 +409,24 @@ class PoolState:
         """Return `server` or another one that has a free slot, counting all workers' requests."""
         skip = set(tried) | self._full_servers.keys()
         for _ in range(PICK_TRIES_MAX):
-            if server is None or not (server.max_connections and self._is_full(server)):
+            if server is None:
+                break
+            if not self._is_full(server):
                 return server
             skip.add(server.id)
             server = self._picker.pick(key, now, skip)
 
-        # The algorithm keeps choosing full servers, so fall back to a linear search.
+        # The algorithm has only found full servers, and doesn't know those in slow start.
         for candidate in self._free_servers.values():
-            if candidate.id in skip:
-                continue
-            if not (candidate.max_connections and self._is_full(candidate)):
+            if candidate.id not in skip and not self._is_full(candidate):
                 return candidate
         return None
 
     def _is_full(self, server: Server) -> bool:
-        """Whether all workers together have reached the node's limit for a server that has one."""
+        """Whether all workers together have reached the node's limit for a server."""
+        if not server.max_connections:
+            limit = self.temporary_limits.get(server.id)
+            return limit is not None and self.slots_in_use(server.id) >= limit.requests
         active = self._active.get(server.id, 0) + self.inflight.others(server.id)
         if active < server.max_connections * self._share_lower_bound:
             return False  # this quicker test is usually enough
@@ -490,7 +509,7 @@ class PoolState:
         if self._picker_counts:
             self.inflight.put(server_id, active)
             self._picker.started(server)
-        elif server.max_connections:
+        elif self._has_limits:
             self.inflight.put(server_id, active)
 
     def ended(self, server: Server) -> None:
@@ -510,7 +529,7 @@ class PoolState:
         if self._picker_counts:
             self.inflight.put(server_id, active)
             self._picker.ended(server)
-        elif server.max_connections:
+        elif self._has_limits:
             self.inflight.put(server_id, active)
 
     def _update_fullness(self, server_id: str, active: int) -> None:
@@ -547,20 +566,21 @@ class PoolState:
         return None if server_id in self._suspended else self.session_server(server_id)
 
     def full(self, server_id: str) -> bool:
-        """Whether the server is at max_connections or overloaded, or its breaker is open."""
+        """Whether the server is at its limit or overloaded, or its breaker is open."""
         if server_id in self._full_servers or server_id in self._suspended:
             return True
-        if not self.has_slots:
+        if not self._has_limits:
             return False
         server = self._servers_by_id.get(server_id)
-        return server is not None and server.max_connections > 0 and self._is_full(server)
+        return server is not None and self._is_full(server)
 
     def spills(self, server_id: str) -> bool:
         """Whether a session's request goes to another server, because it can't wait for its own.
 
-        An overloaded server is soon back, and an error until then is better than a lost login.
+        A server that is overloaded or at a temporary limit is soon back, and an error until then is
+        better than a lost login.
         """
-        if self.has_queue or server_id in self._overloaded:
+        if self.has_queue or server_id in self._overloaded or server_id in self.temporary_limits:
             return server_id in self._suspended
         return self.full(server_id)
 
@@ -577,7 +597,7 @@ class PoolState:
         server = self._free_servers.get(server_id)
         if server is None or server_id in self._suspects:
             return None
-        return None if server.max_connections and self._is_full(server) else server
+        return None if self._is_full(server) else server
 
     @property
     def has_free_slot(self) -> bool:

@@ -267,7 +267,8 @@ def _print_servers(responses: Responses[ServerList]) -> None:
         render.console.print(f"[bold]{escape(name)}[/]")
         rows = render.table(*SERVER_COLUMNS, indent="  ")
         for server in response.servers:
-            limit = f"/{server.max_connections}" if server.max_connections else ""
+            slots = server.max_connections or server.temporary_limit
+            limit = f"/{slots}" if slots else ""
             # The notes mention a status that differs from the configured one.
             is_usual = server.status == "ACTIVE" or "status" in server.differs
             rows.add_row(
@@ -310,6 +311,8 @@ def _notes(server: ServerDetails) -> list[str]:
     for name in server.differs:
         configured = getattr(server.declared, name, None)
         notes.append(f"{name} {getattr(server, name, None)} (configured: {configured})")
+    if server.temporary_limit:
+        notes.append("temporary limit")
     if server.note:
         notes.append(server.note)
     return notes

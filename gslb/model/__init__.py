@@ -100,6 +100,7 @@ from gslb.model.world import (
     ServerFlags,
     StartWait,
     Status,
+    TemporaryLimit,
     World,
     service_of,
 )

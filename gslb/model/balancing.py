@@ -125,7 +125,8 @@ class HealthCheck:
     shed_load: Annotated[
         bool,
         doc(
-            "send a server no new requests while its checks time out and its clients give up: see "
+            "limit the requests of a server while its checks time out, and send it none if its "
+            "clients give up: see "
             "docs/reference/server-states.md"
         ),
     ] = True

@@ -90,6 +90,11 @@ class BuiltinLimit(Enum):
         "balancer.pools.NAME.servers.max_connections",
         "",
     )
+    TEMPORARY_LIMIT = (
+        "servers whose checks time out have reached their temporary limit: requests wait or are refused",
+        "balancer.pools.NAME.servers.max_connections",
+        "",
+    )
     STREAM_SLOTS = (
         "streams hold their share of a pool's slots: further ones are refused",
         "balancer.pools.NAME.stream_slots",

@@ -205,6 +205,19 @@ class Leadership:
         )
 
 
+class TemporaryLimit(NamedTuple):
+    """Takes the place of a missing `max_connections`: see health/passive/temporary_limit.py.
+
+    Attributes:
+        requests: How many the server may have from this node.
+        passed_at: When it last passed a check, on the monotonic clock. `requests` has room for the
+            streams that were open then. Later ones hold no slot once their response has begun.
+    """
+
+    requests: int
+    passed_at: float
+
+
 class ServerFlags(NamedTuple):
     """How the workers treat a server, in addition to what its state says.
 
@@ -217,12 +230,14 @@ class ServerFlags(NamedTuple):
             clients give up, and close idle connections and downloads that may block it.
         is_overloaded: It counts as full (health/passive/load_shedding.py).
         is_kept_open: It is down, but exempt from `close_on_down`.
+        temporary_limit: It has one while its checks time out, and for a while afterwards.
     """
 
     may_fail_open: bool = False
     is_timing_out: bool = False
     is_overloaded: bool = False
     is_kept_open: bool = False
+    temporary_limit: TemporaryLimit | None = None
 
 
 class StartWait(NamedTuple):

@@ -2,7 +2,7 @@
 
 A server such as gunicorn notices a closed connection only when it writes the response. If the slot
 were free at once, each client that gives up would add a request to the server's own backlog, beyond
-`max_connections`.
+`max_connections` or its temporary limit.
 
 So we close only our side of the connection. To the server, that looks just like a full close. One
 that cancels the request closes its side, and any other one answers in the end. Both free the slot.
@@ -23,7 +23,9 @@ from gslb.model import Server
 def keep_slot_if_running(request: UpstreamRequest, *, is_stream: bool) -> None:
     """Take over the connection of a request that is about to be cancelled, if its server is at work."""
     pool, server, upstream = request.pool, request.server, request.upstream
-    if pool is None or server is None or upstream is None or not server.max_connections:
+    if pool is None or server is None or upstream is None:
+        return
+    if not (server.max_connections or server.id in pool.state.temporary_limits):
         return
     if request.phase != WAITING or request.has_unsent_body or upstream.phase != REQUEST_SENT:
         return

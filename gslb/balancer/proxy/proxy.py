@@ -46,7 +46,7 @@ from gslb.balancer.proxy.servers.sni import ConnectionsByName
 from gslb.balancer.proxy.servers.upstream import ConnectionSettings, ServerConnections
 from gslb.balancer.proxy.service_cells import ServiceCells
 from gslb.balancer.proxy.sticky import StickySessions
-from gslb.balancer.proxy.streams import report_blocking_streams
+from gslb.balancer.proxy.streams import release_if_new_stream, report_blocking_streams
 from gslb.balancer.selection.inflight import InflightCounters
 from gslb.balancer.self_report import self_report
 from gslb.balancer.server_stats import clear_loads
@@ -609,6 +609,8 @@ class Proxy:
                 runtime.sweeper.start(
                     report_blocking_streams, self.connections, self._stream_suspects
                 )
+            if any(pool.state.temporary_limits for pool in self.pools.values()):
+                runtime.sweeper.start(self._release_new_streams)
             if failures := runtime.failures.take():
                 self.report_failures(failures)
             if samples := self.meter.take():
@@ -626,6 +628,13 @@ class Proxy:
     def _publish_loads(self, now: float) -> Sweep:
         for pool in self.pools.values():
             yield from pool.publish_loads(now)
+
+    def _release_new_streams(self) -> Sweep:
+        for connection in surviving(self.connections):
+            if connection.request.phase == STREAMING:
+                with connection.contained():
+                    release_if_new_stream(connection.handler.exchange)
+            yield
 
     def _close_on_down(self) -> None:
         """End the requests and tunnels at servers that are down. TCP sessions have their own sweep."""

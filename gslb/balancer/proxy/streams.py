@@ -12,6 +12,9 @@ refused at once, because the others may stay for hours. A small upload is buffer
 Only routes to a pool with `max_connections` have these steps. Without that limit, or with WebSockets
 that do need a thread, streams can still occupy all workers of a server. To us, that looks like any
 other hang, so we close nothing, and `report_blocking_streams` names the suspicion.
+
+A temporary limit only bounds the requests that wait inside a server. It has no share for streams, and
+`release_if_new_stream` keeps them from using it up.
 """
 
 import re
@@ -84,6 +87,21 @@ def notice_event_stream(exchange: HttpExchange, head: bytes) -> bytes:
             # The response is just being forwarded, and may turn out to be complete.
             pool.runtime.loop.call_soon(_close, exchange, exchange.request.number)
     return head
+
+
+def release_if_new_stream(exchange: HttpExchange) -> None:
+    """Release the slot of a response that has begun, if its server has a temporary limit.
+
+    It no longer waits in the server's queue, and may stay for hours. One that the server had at its
+    last passed check keeps its slot, because the limit includes it.
+    """
+    request = exchange.request
+    pool, server = request.pool, request.server
+    if pool is None or server is None or pool.streams.has_released_slot(request):
+        return
+    limit = pool.state.temporary_limits.get(server.id)
+    if limit is not None and request.tried_at > limit.passed_at:
+        exchange.slot_released()
 
 
 def report_blocking_streams(connections: Collection[ClientSide], suspects: set[int]) -> Sweep:

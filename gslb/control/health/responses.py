@@ -116,6 +116,9 @@ class MonitoredServer:
         float | None, doc("the time since the checks last changed its state, if they have")
     ] = None
     overloaded: Annotated[bool, doc("whether load shedding keeps new requests from it")] = False
+    temporary_limit: Annotated[
+        int | None, doc("how many requests this node lets it have, since checks have timed out")
+    ] = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,6 +25,7 @@ The same samples answer other questions:
 - May other regions send their clients here? full_pool.py
 - Has a server failed its check only because the pool is busy? busy_pool.py
 - Are a server's slow answers only apologies? late_errors.py
+- How many requests may a server have whose checks time out? temporary_limit.py
 - Does a server only work for clients that have left? load_shedding.py
 - Has a pool only recently become slow, or begun to stall? usual_speed.py and stalls.py
 - Have the requests failed whose clients leave early? unanswered.py

@@ -1,4 +1,4 @@
-"""The queue of requests that wait because all servers of their pool are at `max_connections`.
+"""The queue of requests that wait because all servers of their pool are at their limit.
 
 Each worker has one queue for each pool. The waiting time is limited, and so is the number of
 requests in the queues of all workers. When they are full, the client with the most requests in any

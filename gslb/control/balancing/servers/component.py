@@ -536,6 +536,7 @@ class ServerRegistry(Component):
             state=str(health.state) if health else unused_state,
             reason=health.reason if health else listing.note,
             overloaded=health is not None and health.overloaded,
+            temporary_limit=health.temporary_limit if health else None,
             check_age_s=health.age_s if health else None,
             since_s=health.since_s if health else None,
             declared=listing.declared,

@@ -49,6 +49,9 @@ class ServerDetails(ServerSettings):
     state: Annotated[str, doc("up, standby, unknown, draining, down, inactive or unused")]
     reason: Annotated[str, doc("the reason for the state")]
     overloaded: Annotated[bool, doc("whether load shedding keeps new requests from it")] = False
+    temporary_limit: Annotated[
+        int | None, doc("how many requests this node lets it have, since checks have timed out")
+    ] = None
     check_age_s: Annotated[float | None, doc("the time since its last health check")]
     since_s: Annotated[float | None, doc("how long it has been in this state")]
     declared: Annotated[ServerSettings | None, doc("its settings in the configuration")]

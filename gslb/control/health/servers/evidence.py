@@ -9,6 +9,7 @@ from gslb.health.check import ProbeResult
 from gslb.health.checks.http import HTTPS_REDIRECT
 from gslb.health.passive.busy_pool import BusyPool, Totals
 from gslb.health.passive.load_shedding import LoadShedder
+from gslb.health.passive.temporary_limit import BacklogLimiter
 from gslb.health.primaries import Role
 from gslb.health.server_verdict import PoolHistory, is_unanswered
 from gslb.health.tracker import Tracker
@@ -42,6 +43,7 @@ class WatchedServer:
             only a check that gets into its queue shows that it isn't failing them on purpose.
         has_restarted: Whether a failure was ignored as a restart, and the tracker still counts it.
         shedder: Decides whether it is overloaded.
+        limiter: Computes its temporary limit; None if it never gets one.
         is_timing_out: See `ServerFlags`.
         has_timed_out: Whether its last check has timed out.
         is_reachable: Whether its last check has shown that this node has a path to it.
@@ -65,6 +67,7 @@ class WatchedServer:
     was_refused: bool = False
     has_restarted: bool = False
     shedder: LoadShedder = field(default_factory=LoadShedder)
+    limiter: BacklogLimiter | None = None
     is_timing_out: bool = False
     has_timed_out: bool = False
     is_reachable: bool = False
@@ -121,6 +124,14 @@ class WatchedPool:
         has_hanging_pages: bool,
     ) -> None:
         """Note how a server's requests have fared since its last check."""
+        if server.limiter is not None:
+            server.limiter.record_check(
+                now,
+                stats.answers,
+                stats.slots_in_use,
+                has_passed=probe.ok,
+                has_timed_out=server.has_timed_out,
+            )
         answers, troubles = stats.answers - stats.errors, stats.waits + stats.failed
         self.busy.record(
             server.key.server,

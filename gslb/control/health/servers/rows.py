@@ -34,16 +34,21 @@ def passing_servers(health: ServerHealth, now: float) -> dict[str, bool]:
 def _rows_without_overrides(health: ServerHealth, now: float) -> dict[str, MonitoredServer]:
     """Return the state of every server, without the overrides."""
     rows = dict.fromkeys(health.unchecked, MonitoredServer(State.UP, "not checked"))
-    overloaded = health.overloaded()
+    overloaded, limits = health.overloaded(), health.temporary_limits()
     for key, watched in health.checked.items():
         age_s = round(now - watched.at, 3) if watched.at is not None else None
         since = max(watched.tracker.since, watched.liveness.since if watched.liveness else 0.0)
         since_s = round(now - since, 1) if since else None
         reason = displayed_reason(watched)
-        is_overloaded = key in overloaded and checked_state(watched) is State.UP
+        is_up = checked_state(watched) is State.UP
+        is_overloaded = key in overloaded and is_up
+        limit = limits[key].requests if key in limits else None
         if is_overloaded:
             reason = f"overloaded, so it gets no new requests: {OVERLOAD_REASON}"
-        rows[key] = MonitoredServer(displayed_state(watched), reason, age_s, since_s, is_overloaded)
+        elif limit is not None and is_up:
+            reason = f"{reason}; limited to {limit} requests, because checks have timed out"
+        state = displayed_state(watched)
+        rows[key] = MonitoredServer(state, reason, age_s, since_s, is_overloaded, limit)
     for key in health.in_maintenance:
         if rows[key].state is not State.DOWN:
             reason = "in maintenance: no new requests"

@@ -16,7 +16,7 @@ from gslb.control.health.servers.states import (
 from gslb.control.health.servers.watch import RestoredServers, watch_pools, watch_server
 from gslb.health.passive.samples import RequestSample
 from gslb.health.primaries import Role
-from gslb.model import Balancer, Plan, Pool, ServerFlags, State
+from gslb.model import Balancer, Plan, Pool, ServerFlags, State, TemporaryLimit
 from gslb.model.identifiers import ServerKey
 
 # Servers with the same flags share one object, so a Status is quick to compare and to pickle.
@@ -120,7 +120,7 @@ class ServerHealth:
         fail_open = set() if is_draining else self._fail_open()
         timing_out = {key for key, watched in self.checked.items() if watched.is_timing_out}
         overloaded = self.overloaded()
-        return {
+        flags = {
             key: _shared_flags(
                 may_fail_open=key in fail_open,
                 is_timing_out=key in timing_out,
@@ -129,6 +129,9 @@ class ServerHealth:
             )
             for key in fail_open | timing_out | overloaded | kept_open
         }
+        for key, limit in self.temporary_limits().items():
+            flags[key] = flags.get(key, ServerFlags())._replace(temporary_limit=limit)
+        return flags
 
     def _fail_open(self) -> set[str]:
         return {
@@ -143,6 +146,14 @@ class ServerHealth:
             key
             for key, watched in self.checked.items()
             if watched.shedder.is_overloaded and self.forced(key) is not State.UP
+        }
+
+    def temporary_limits(self) -> dict[str, TemporaryLimit]:
+        """Return the limits of the servers that have one."""
+        return {
+            key: watched.limiter.limit
+            for key, watched in self.checked.items()
+            if watched.limiter and watched.limiter.limit and self.forced(key) is not State.UP
         }
 
     # For other components
