@@ -19,6 +19,7 @@ from tests.simulation.disturbances import (
     LATE_STARTS,
     OF_NODES,
     OFF_S,
+    PEAK_S,
     PRIMARY,
     REMOTE_EDGE,
     STANDBY,
@@ -121,6 +122,9 @@ def _crowds(scenario: Disturbance) -> Iterator[Crowd]:
     paths = tuple(f"/page-{name}" for name in itertools.islice(names, scenario.paths))
     if scenario.pages:
         yield replace(users, paths=paths, write_share=scenario.writes, repeats=scenario.repeats)
+    if scenario.peak:
+        peak = replace(users, from_s=scenario.fault_s, until_s=scenario.fault_s + PEAK_S)
+        yield replace(peak, requests_per_s=scenario.peak, paths=paths)
     others = replace(users, requests_per_s=1, is_measured=False)
     if scenario.static:
         files = replace(others, requests_per_s=scenario.static, paths=(STATIC_PATH,))

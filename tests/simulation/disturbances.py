@@ -43,6 +43,7 @@ STALL_PAGE_S = 120.0  # a minute of stalls, 30 s until the first one counts, and
 RESTART_S = 15.0  # for a new node to check its servers, and to hear the others
 OBSERVED_S = 15.0  # how long a run goes on when all should be over
 LASTING_S = 30.0  # how long it goes on at least after a fault that never ends
+PEAK_S = 30.0
 FLAPS = 3
 FLAP_PAUSE_S = 4.0
 
@@ -175,6 +176,7 @@ class Disturbance:
         streams: As in a Website, like `flows_s`, `downloads`, `part_s` and `poll_s`.
         networks: Those of the users.
         pages: The requests a second for pages.
+        peak: The further ones in the first PEAK_S of the fault.
         paths: How many different pages there are.
         writes: The share of them that are POSTs.
         static: The requests a second for static files.
@@ -239,6 +241,7 @@ class Disturbance:
     poll_s: float = POLL_S
     networks: int = 40
     pages: float = 8.0
+    peak: float = 0.0
     paths: int = 1
     writes: float = 0.5
     static: float = 0.0
@@ -296,7 +299,7 @@ class Disturbance:
     @property
     def is_served(self) -> bool:
         """Whether nearly all pages would be answered if gslb did nothing. `control` tests that."""
-        if self.death or self.event or self.page_errors:
+        if self.death or self.event or self.page_errors or self.peak:
             return False
         if min(self.queue_max, self.queue_s) < math.inf:
             return False

@@ -40,6 +40,7 @@ class Verdict(StrEnum):
     EJECT = "eject"  # like MOVE for the first server, but nobody leaves the region
     AVOID = "avoid"  # the same, although that server's pages are only slow
     SHED = "shed"  # the servers work, so they stay up, but spillover may move users
+    RECOVER = "recover"  # they stay up, and all pages that begin after the limit work
     KEEP = "keep"  # nobody loses a login
     SWITCH = "switch"  # users move, and only one region executes writes at a time (promise 2)
     CLEAR = "clear"  # somebody is paged, and gets the all-clear within the limit
@@ -201,6 +202,7 @@ def mistakes(row: Situation, trace: Trace) -> list[str]:
         Verdict.EJECT: [go_down, stay, recover],
         Verdict.AVOID: [go_down, stay, work],
         Verdict.SHED: [stay_up],
+        Verdict.RECOVER: [stay_up, recover],
         Verdict.KEEP: [work, ("nobody loses a login", not result.lost_logins)],
         Verdict.SWITCH: [work, move],
         Verdict.CLEAR: [(f"all clear within {row.limit_s:g} s", result.clear_s <= row.limit_s)],

@@ -41,7 +41,7 @@ LONGEST = {
     *("heavy-one-of-3", "heavy-stranger", "install-3", "install-firewall", "leak", "limit"),
     *("limit-long", "limit-stream", "link-manual", "new-edge", "node-frozen"),
     *("node-frozen-manual", "one-of-3-slow", "peak", "peak-backups", "peak-hasty"),
-    *("poll-leavers", "reboot", "replace", "replace-apart", "rollback", "search"),
+    *("peak-patient", "poll-leavers", "reboot", "replace", "replace-apart", "rollback", "search"),
     *("search-errors", "search-slow", "site-lost-manual", "slow", "slow-7s", "slow-always"),
     *("slow-hasty", "slow-hasty-manual", "slow-off", "slow-paths", "slow-polls", "slow-search"),
     *("slow-stranger", "stream-polls", "stream-stranger", "tokens", "too-slow", "weight"),
