@@ -9,6 +9,8 @@ server can answer 5 requests a second and gets 10, from clients that wait for 10
     25 s  Nearly all clients of the last 5 s have given up. It is overloaded, and gets no requests.
     50 s  It has worked off its queue, answers two checks in time, and gets requests again.
 
+A temporary limit (temporary_limit.py) keeps that queue to about 30 s, which is too long for these clients.
+
 From 20 s on, the server seems to hang, because its responses go to closed connections. Only the beginning
 differs. A server that hangs stops answering first, and its clients give up later. An overloaded server
 still gives slow answers (busy_pool.py) when its clients begin to give up. Only such a server counts as

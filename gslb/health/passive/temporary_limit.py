@@ -13,32 +13,38 @@ For example, a server usually holds 2 requests. It can answer 5 a second, and ge
     30 s  The peak ends. All requests that it has got so far are answered within about 30 s.
 
 Each node limits its own requests, by its own counts. The limits of a region's nodes therefore add up
-to that of the server, and the nodes needn't hear each other.
+to that of the server, and the nodes needn't hear each other. But their requests are not evenly mixed in
+the server's queue, so for a few seconds, one node may get all answers. If that raised its limit, each
+node would soon allow the whole 30 s. So a limit rises only by a rate that has lasted for as many answers
+as the limit has allowed, which is one pass through the server's queue.
 
 Clients that wait for less than BACKLOG_S still give up. load_shedding.py ends that kind of overload.
 """
 
 import math
-from collections import deque
+from bisect import bisect_right
+from operator import attrgetter
 from typing import NamedTuple
 
 from gslb.model import TemporaryLimit
 
-# With 10 s, requests waited for servers that had only become slow, and some of them failed.
+# A shorter time, such as 10 s, makes requests wait for servers that have only become slow.
 BACKLOG_S = 30.0
 # The limit outlasts the timeouts by this long. Otherwise one passed check would release the pool's
 # whole queue into the server.
 HOLD_S = 30.0
 RECENT_S = 60.0
 STEP_S = 1.5  # a rate covers at least this time, which is a little less than the default `interval`
-# In RECENT_S. Fewer, such as those for the monitor of a standby, don't show what a server can do.
+# It also covers this many answers. Fewer, such as those for the monitor of a standby, show no rate.
 ANSWERS_MIN = 30
 
 
-class _Step(NamedTuple):
-    ended_at: float
-    answers: int
-    per_s: float
+class _Sample(NamedTuple):
+    at: float
+    answers: int  # the total by then
+
+
+_ANSWERS = attrgetter("answers")
 
 
 class BacklogLimiter:
@@ -48,15 +54,14 @@ class BacklogLimiter:
         limit: None while the server has none.
     """
 
-    __slots__ = ("_allowance", "_counted", "_steps", "_until", "_usual", "limit")
+    __slots__ = ("_allowance", "_samples", "_until", "_usual", "limit")
 
     def __init__(self) -> None:
         self.limit: TemporaryLimit | None = None
         self._usual: TemporaryLimit | None = None  # what it held at its last passed check
         self._allowance = 0  # how many more it may hold
         self._until = -math.inf
-        self._counted: tuple[float, int] | None = None  # the time and total of the last step
-        self._steps: deque[_Step] | None = None  # those with answers; an idle server needs none
+        self._samples: list[_Sample] = []  # of the last RECENT_S, or the last two
 
     def record_check(
         self, now: float, answers: int, held: int, *, has_passed: bool, has_timed_out: bool
@@ -76,27 +81,33 @@ class BacklogLimiter:
         if has_timed_out:
             self._until = now + HOLD_S
 
-        best_per_s = self._best_rate() if now < self._until else 0.0
-        if not best_per_s or self._usual is None:
+        if now >= self._until or self._usual is None or not self._best_rate(ANSWERS_MIN):
             self.limit, self._allowance = None, 0
             return
         # It never falls. A limit can lower the rate, which would lower the limit, and so on.
+        best_per_s = self._best_rate(max(ANSWERS_MIN, self._allowance))
         self._allowance = max(self._allowance, math.ceil(best_per_s * BACKLOG_S))
         self.limit = self._usual._replace(requests=self._usual.requests + self._allowance)
 
     def _count(self, now: float, answers: int) -> None:
-        then, before = self._counted = self._counted or (now, answers)
-        if now - then < STEP_S:
+        samples = self._samples
+        if samples and now - samples[-1].at < STEP_S:
             return
-        self._counted = now, answers
-        if answers > before:
-            self._steps = self._steps or deque()
-            self._steps.append(_Step(now, answers - before, (answers - before) / (now - then)))
-        while self._steps and now - self._steps[0].ended_at >= RECENT_S:
-            self._steps.popleft()
+        if samples and answers < samples[-1].answers:  # it has got new counters
+            samples.clear()
+        # The two ends of an idle time are enough, and most servers of a large region are idle.
+        if len(samples) > 1 and samples[-2].answers == answers:
+            samples.pop()
+        samples.append(_Sample(now, answers))
+        while now - samples[0].at > RECENT_S and len(samples) > 2:
+            del samples[0]
 
-    def _best_rate(self) -> float:
-        """Return the most answers a second in any recent step, or 0 if there were too few."""
-        if not self._steps or sum(step.answers for step in self._steps) < ANSWERS_MIN:
-            return 0.0
-        return max(step.per_s for step in self._steps)
+    def _best_rate(self, answers: int) -> float:
+        """Return the highest recent rate over at least so many answers, or 0 if there are fewer."""
+        best_per_s = 0.0
+        for last in self._samples:
+            earlier = bisect_right(self._samples, last.answers - answers, key=_ANSWERS)
+            if earlier:
+                first = self._samples[earlier - 1]
+                best_per_s = max(best_per_s, (last.answers - first.answers) / (last.at - first.at))
+        return best_per_s

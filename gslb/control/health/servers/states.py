@@ -23,7 +23,8 @@ drained standby as draining, although it is down for the workers.
 
 Three things can still keep requests from a server that is up, or send them to one that is down. They
 change with single requests, or concern the whole pool, and so aren't states: its circuit breaker,
-load shedding, and panic mode or failing open. balancer/availability.py applies them.
+load shedding or a temporary limit, and panic mode or failing open. balancer/availability.py and
+balancer/pool.py apply them.
 """
 
 from gslb.control.health.responses import STANDBY, DisplayedState

@@ -53,8 +53,9 @@ def test_it_may_keep_what_it_held_and_get_30_s_of_its_best_rate(long_polls):
 
 
 def test_the_limit_rises_with_the_rate_but_does_not_fall_with_it():
-    server = busy().overload(2, per_s=20)
-    assert server.limit == 602
+    server = busy().overload(2)
+    assert server.limit == 152
+    assert server.overload(30, per_s=20).limit == 602
     assert server.overload(200, per_s=2).limit == 602
 
 
@@ -92,6 +93,20 @@ def test_a_server_that_answers_nothing_for_a_minute_loses_its_limit():
 
 def test_there_is_no_limit_before_a_check_has_shown_what_is_usual():
     assert Timeline().overload(60).limit is None
+
+
+def test_a_node_that_gets_all_answers_for_a_while_does_not_take_the_whole_limit():
+    server = Timeline().play(20, per_s=2.5).overload(2, per_s=2.5)
+    assert server.limit == 75
+    for _ in range(10):
+        server.overload(8, per_s=5).overload(8, per_s=0)
+    assert server.limit < 110  # the server's whole rate would give 150
+
+
+def test_counters_that_start_again_give_no_rate():
+    server = busy()
+    server.answers = 0
+    assert server.overload(2).limit is None
 
 
 def test_checks_in_quick_succession_do_not_inflate_the_rate():
