@@ -6,6 +6,7 @@ code is also in `X-Gslb-Error`. An error reveals no servers and no addresses.
 
 import json
 import re
+from functools import lru_cache
 from http import HTTPStatus
 
 from gslb.http.region_hop import MISDIRECTED
@@ -20,6 +21,8 @@ HEALTH_AGENT = b"\r\nUser-Agent: gslb-health\r\n"  # identifies health checks
 PADDING = b" " * 1500  # makes a response longer than one packet
 RETRY_AFTER_S = 1
 _JSON = b"application/json"
+_STATUS_LINES = {one.value: b"HTTP/1.1 %d %b" % (one, one.phrase.encode()) for one in HTTPStatus}
+_to_json = json.JSONEncoder().encode
 _find_reason = re.compile(rb"\nX-Gslb-Error: ([a-z_]++)\r", re.IGNORECASE).search
 
 # The codes of the proxy's own errors, with their status and detail.
@@ -99,18 +102,22 @@ def error_response(
         fields: Whole lines that replace the default fields for the status.
         page: Replaces the JSON body.
     """
-    error = {
-        "error": reason,
-        "status": status,
-        "detail": detail,
-        "request_id": request_id.decode("ascii"),
-    }
-    lines = b"X-Gslb-Error: %b\r\nX-Request-Id: %b\r\n" % (reason.encode(), request_id)
-    lines += _DEFAULT_FIELDS.get(status, b"") if fields is None else fields
-    page = page or ErrorPage(_JSON, json.dumps(error).encode() + b"\n")
-    return _response(
-        status, page.content_type, page.body, date, lines, close=close, to_head=to_head
-    )
+    if fields is None:
+        fields = _DEFAULT_FIELDS.get(status, b"")
+    lines = b"X-Gslb-Error: %b\r\nX-Request-Id: %b\r\n%b" % (reason.encode(), request_id, fields)
+    if page is None:
+        quoted_id = _to_json(request_id.decode("ascii")).encode()
+        content_type, body = _JSON, b"%b%b}\n" % (_body_start(status, reason, detail), quoted_id)
+    else:
+        content_type, body = page.content_type, page.body
+    return _response(status, content_type, body, date, lines, close=close, to_head=to_head)
+
+
+@lru_cache(128)
+def _body_start(status: int, reason: str, detail: str) -> bytes:
+    """Return the JSON of an error, up to the value of its last key."""
+    error = {"error": reason, "status": status, "detail": detail, "request_id": None}
+    return _to_json(error).encode().removesuffix(b"null}")
 
 
 def handed_back(error: bytes) -> bytes:
@@ -134,8 +141,7 @@ def restored_error(data: bytes, head_end: int) -> bytes:
 
 
 def _with_status(response: bytes, status: int) -> bytes:
-    phrase = HTTPStatus(status).phrase.encode()
-    return b"%b %d %b%b" % (response[:8], status, phrase, response[response.index(b"\r\n") :])
+    return response[:8] + _STATUS_LINES[status][8:] + response[response.index(b"\r\n") :]
 
 
 def self_report_response(
@@ -155,13 +161,15 @@ def _response(
     close: bool,
     to_head: bool,
 ) -> bytes:
-    return b"".join(
-        (
-            b"HTTP/1.1 %d %b\r\nDate: %b\r\n" % (status, HTTPStatus(status).phrase.encode(), date),
-            b"Content-Type: %b\r\nContent-Length: %d\r\nCache-Control: no-store\r\n"
-            % (content_type, len(body)),
-            fields,
-            b"Connection: close\r\n\r\n" if close else b"\r\n",
-            b"" if to_head else body,
-        )
+    return (
+        b"%b\r\nDate: %b\r\nContent-Type: %b\r\nContent-Length: %d\r\n"
+        b"Cache-Control: no-store\r\n%b%b\r\n%b"
+    ) % (
+        _STATUS_LINES[status],
+        date,
+        content_type,
+        len(body),
+        fields,
+        b"Connection: close\r\n" if close else b"",
+        b"" if to_head else body,
     )

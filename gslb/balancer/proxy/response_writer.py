@@ -8,15 +8,12 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from gslb.balancer.proxy.runtime import Runtime
-from gslb.balancer.routing.fixed_response import FixedResponse
 from gslb.http.chunked import ChunkedEncoder
 from gslb.http.compression import Coder
 from gslb.http.forwarding import response_head
-from gslb.http.own_responses import PADDING, error_response, handed_back, self_report_response
-from gslb.http.request import Request
+from gslb.http.own_responses import PADDING, self_report_response
 from gslb.http.request_head import CHUNKED, RequestHead
 from gslb.http.response_head import UNTIL_CLOSE, ResponseHead
-from gslb.model.routes import ErrorPage
 
 
 class BufferedBody(Protocol):
@@ -44,7 +41,7 @@ class ResponseWriter:
 
     `frame` adapts the head of a server, and chooses a framing that the client understands. If the
     whole body has come with the head, `whole` writes both. Otherwise `begin` takes the head, and
-    `body` forwards each part of the body. Methods such as `error` and `redirect` build
+    `body` forwards each part of the body. Methods such as `own_head` and `redirect` build
     gslb's own responses, which `respond` writes.
     """
 
@@ -185,41 +182,8 @@ class ResponseWriter:
         """Answer `Expect: 100-continue` in place of the server."""
         self._write(b"HTTP/1.1 100 Continue\r\n\r\n")
 
-    def error(
-        self,
-        status: int,
-        reason: str,
-        detail: str,
-        request_id: bytes,
-        *,
-        to_head: bool,
-        fields: bytes | None,
-        page: ErrorPage | None,
-        hands_back: bool,
-    ) -> bytes:
-        """Build an error. See `error_response` and `handed_back` for the arguments."""
-        date = self.runtime.date
-        error = error_response(
-            status,
-            reason,
-            detail,
-            request_id,
-            date,
-            close=self.closing,
-            to_head=to_head,
-            fields=fields,
-            page=page,
-        )
-        return handed_back(error) if hands_back else error
-
-    def fixed(
-        self, answer: FixedResponse, request: Request, scheme: bytes, request_id: bytes
-    ) -> bytes:
-        """Build the redirect or the fixed response of a route."""
-        return answer.reply(request, scheme, self.own_head(b"", request_id))
-
     def own_head(self, start: bytes, request_id: bytes) -> bytes:
-        """Complete the first lines of a head with the fields that all routes' own responses have."""
+        """Add the date, the request's id and the `ending` to the first lines of a head."""
         date = self.runtime.date
         return b"%bDate: %b\r\nX-Request-Id: %b\r\n%b" % (start, date, request_id, self.ending)
 

@@ -7,7 +7,6 @@ RequestHandler carries out their verdict.
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from http import HTTPStatus
 from typing import cast
 
 from gslb.balancer.proxy.auth.logins import Logins, add_cookies
@@ -35,7 +34,7 @@ from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.streams import admit_stream, notice_event_stream
 from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.actions import compile_actions
-from gslb.balancer.routing.cors import Cors, announced_request, choose_for_cors
+from gslb.balancer.routing.cors import Cors, choose_for_cors, is_preflight
 from gslb.balancer.routing.fixed_response import FixedResponse
 from gslb.balancer.routing.location import (
     LocationRewrite,
@@ -274,7 +273,9 @@ class Rules:
         config = route.config
         actions = route.actions
         if actions is not None and actions.answer is not None:
-            yield partial(_answer, actions.answer)
+            answer = actions.answer
+            verdict = OwnResponse(answer.status, "route", partial(_reply, answer), answer.edits)
+            yield lambda _: verdict
             return
         if actions is not None and actions.request is not None:
             yield partial(_rewrite, actions.request)
@@ -433,10 +434,10 @@ def _check_access(access: AccessControl, exchange: HttpExchange) -> Refusal | No
 
 def _answer_preflight(edits: HeaderEdits | None, exchange: HttpExchange) -> OwnResponse | None:
     cors = exchange.route.cors
-    if cors is None or (announced := announced_request(exchange)) is None:
+    if cors is None or not is_preflight(exchange):
         return None
-    build = partial(exchange.connection.writer.own_head, cors.preflight_start(announced))
-    return OwnResponse(HTTPStatus.NO_CONTENT, "route", build, edits)
+    start = cors.preflight_start(exchange)
+    return OwnResponse(204, "route", lambda one: one.own_head(start), edits)
 
 
 def _limit_body(limits: RequestLimits, exchange: HttpExchange) -> None:
@@ -453,10 +454,8 @@ def _fail_without_route(_: HttpExchange) -> Unserved:
     return Unserved("no_route")
 
 
-def _answer(answer: FixedResponse, exchange: HttpExchange) -> OwnResponse:
-    scheme = b"https" if exchange.uses_tls else b"http"
-    build = partial(exchange.connection.writer.fixed, answer, exchange, scheme)
-    return OwnResponse(answer.status, "route", build, answer.edits)
+def _reply(answer: FixedResponse, exchange: HttpExchange) -> bytes:
+    return answer.reply(exchange, b"https" if exchange.uses_tls else b"http", exchange.own_head())
 
 
 def _rewrite(rewrite: RequestRewrite, exchange: HttpExchange) -> Unserved | None:

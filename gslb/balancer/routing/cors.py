@@ -20,19 +20,25 @@ _remove_grants = re.compile(
 _varies_by_origin = re.compile(
     rb"\nvary:(?:[^\r\n]*,)?[ \t]*+origin[ \t]*+[,\r]", re.IGNORECASE
 ).search
+_METHOD = b"access-control-request-method"
 _PREFLIGHT_START = (
     b"HTTP/1.1 204 No Content\r\n"
     b"Vary: Origin, Access-Control-Request-Method, Access-Control-Request-Headers\r\n"
 )
 
 
+def is_preflight(request: Request) -> bool:
+    """Return whether a request asks for permission to send another one."""
+    if request.method != b"OPTIONS" or request.header(b"origin") is None:
+        return False
+    return bool(request.header(_METHOD))
+
+
 def announced_request(request: Request) -> Request | None:
     """Return the request for which a preflight asks permission, or None if it is no preflight."""
-    if request.method != b"OPTIONS" or request.header(b"origin") is None:
+    if not is_preflight(request):
         return None
-    method = request.header(b"access-control-request-method")
-    if not method:
-        return None
+    method = request.header(_METHOD) or b""
     address = request.verified_address()
     return Request(method, request.host, request.target, request.head, address, request.listener)
 
@@ -66,14 +72,14 @@ class Cors:
         self._headers = _line("Allow-Headers", rule.headers)
         self._max_age = _line("Max-Age", [f"{rule.max_age_s:.0f}"])
 
-    def preflight_start(self, announced: Request) -> bytes:
+    def preflight_start(self, request: Request) -> bytes:
         """Return the first lines of the response to a preflight. `apply` adds the origin."""
-        if not self._for_any and announced.header(b"origin") not in self._grants:
+        if not self._for_any and request.header(b"origin") not in self._grants:
             return _PREFLIGHT_START
         # `*` wouldn't do for "all": it is no wildcard with credentials, or for Authorization.
-        methods = self._methods or b"Access-Control-Allow-Methods: %b\r\n" % announced.method
+        methods = self._methods or b"Access-Control-Allow-Methods: %b\r\n" % request.header(_METHOD)
         headers = self._headers
-        if not headers and (names := announced.header(b"access-control-request-headers")):
+        if not headers and (names := request.header(b"access-control-request-headers")):
             headers = b"Access-Control-Allow-Headers: %b\r\n" % names
         return _PREFLIGHT_START + methods + headers + self._max_age
 

@@ -11,7 +11,6 @@ import re
 from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any
-from urllib.parse import quote
 
 from gslb.balancer.routing.normal_path import normal_path
 from gslb.balancer.routing.path_readings import has_parent_segment
@@ -38,9 +37,9 @@ _match_location = re.compile(
 _GROUPS = frozenset("123456789")
 _starts_with_path = re.compile(r"/|\{(?:path|\d)\}").match
 _match_leading_group = re.compile(r"(?:\{\d\})+(?P<next>[^/?{#])?").match
-# What a group may contain unescaped (RFC 3986 §3.3). In a query, it must not add a parameter.
-_SAFE_IN_QUERY = "%/:@!$'()*,"
-_SAFE_IN_PATH = _SAFE_IN_QUERY + "&+;="
+# What a group must not contain unescaped (RFC 3986 §3.3). In a query, it must not add a parameter.
+_UNSAFE_IN_QUERY = re.compile(r"[^-\w.~%/:@!$'()*,]", re.ASCII)
+_UNSAFE_IN_PATH = re.compile(r"[^-\w.~%/:@!$'()*,&+;=]", re.ASCII)
 
 
 class RedirectLocation:
@@ -53,7 +52,7 @@ class RedirectLocation:
         ValueError: The template is invalid. The message is meant for the user.
     """
 
-    __slots__ = ("_keeps_port", "_pieces", "absolute", "groups")
+    __slots__ = ("_keeps_port", "_rest", "_start", "absolute", "groups")
 
     def __init__(self, to: str) -> None:
         match = _match_location(to)
@@ -77,9 +76,11 @@ class RedirectLocation:
             )
         start = f"{scheme}://{host}{port or ''}" if self.absolute else ""
         self._keeps_port = scheme == "{scheme}" and port is None
-        self._pieces = tuple(_PLACEHOLDER.split(start + rest))  # literal, name, literal, …
-        self.groups = max(map(int, _GROUPS.intersection(self._pieces[1::2])), default=0)
-        unknown = set(self._pieces[1::2]) - {"scheme", "host", "path", "query"} - _GROUPS
+        pieces = _PLACEHOLDER.split(start + rest)  # literal, name, literal, …
+        self._start = pieces[0]
+        self._rest = tuple(zip(pieces[1::2], pieces[2::2], strict=True))
+        self.groups = max(map(int, _GROUPS.intersection(pieces[1::2])), default=0)
+        unknown = set(pieces[1::2]) - {"scheme", "host", "path", "query"} - _GROUPS
         misplaced = {"scheme", "host"} & set(_PLACEHOLDER.split(rest)[1::2])
         if unknown or misplaced:
             name = min(unknown or misplaced)
@@ -87,13 +88,13 @@ class RedirectLocation:
                 f"{{{name}}} is not allowed there: "
                 "use {scheme}://{host}, {path}, {query} and {1} to {9}"
             )
-        if not is_strict_target("".join(self._pieces[::2]).encode("utf-8")):
+        if not is_strict_target("".join(pieces[::2]).encode("utf-8")):
             raise ValueError(f"{to!r} has characters that are invalid in a URL")
 
     @property
     def names_host(self) -> bool:
         """Whether the location uses the host of the request."""
-        return "host" in self._pieces[1::2]
+        return "host" in dict(self._rest)
 
     def of(
         self, scheme: str, authority: str, path: str, query: str, groups: Sequence[str] = ()
@@ -103,21 +104,21 @@ class RedirectLocation:
         The arguments come from a valid request, so they contain no line break. `authority` is the
         request's Host; its port is kept if the scheme is.
         """
-        values = {
-            "scheme": scheme,
-            "host": authority if self._keeps_port else host_name(authority),
-            "path": path,
-            "query": query,
-        }
-        location = ""
-        for index, piece in enumerate(self._pieces):
-            if index % 2 and piece in _GROUPS:
-                location += self._group_after(location, groups[int(piece) - 1])
-                continue
-            value = piece if index % 2 == 0 else values[piece]
-            if index % 2 and piece == "query" and not value and location[-1:] in ("?", "&"):
-                location = location[:-1]
-            location += value
+        location = self._start
+        for name, literal in self._rest:
+            if name == "path":
+                location += path
+            elif name == "query":
+                if not query and location.endswith(("?", "&")):
+                    location = location[:-1]
+                location += query
+            elif name == "host":
+                location += authority if self._keeps_port else host_name(authority)
+            elif name == "scheme":
+                location += scheme
+            else:
+                location += self._group_after(location, groups[int(name) - 1])
+            location += literal
         if not self.absolute:
             location = "/" + location.lstrip("/\\")
         return location.encode("latin-1")
@@ -125,10 +126,14 @@ class RedirectLocation:
     def _group_after(self, start: str, group: str) -> str:
         """Return the text for a group that follows this start of the location."""
         if "?" in start:
-            return quote(group, _SAFE_IN_QUERY)
+            return _UNSAFE_IN_QUERY.sub(_escape, group)
         if self.absolute and start.count("/") == len("//"):
             group = "/" + group.removeprefix("/")
-        return quote(group, _SAFE_IN_PATH)
+        return _UNSAFE_IN_PATH.sub(_escape, group)
+
+
+def _escape(character: re.Match[str]) -> str:
+    return f"%{ord(character[0]):02X}"  # a valid path has only ASCII
 
 
 class FixedResponse:
@@ -196,7 +201,7 @@ class FixedResponse:
             path, _, query = request.target.decode("latin-1").partition("?")
             if path[:1] != "/":
                 path = "/"  # `OPTIONS *`
-            groups = () if self._pattern is None else self._groups_of(path)
+            groups = self._groups_of(path, self._location.groups) if self._location.groups else ()
             if self._prefix is not None:
                 path = replaced_prefix(path, self._route_prefix, self._prefix)
             location = b"Location: %b\r\n" % self._location.of(
@@ -206,12 +211,12 @@ class FixedResponse:
             (self._head_start, location, end, b"" if request.method == b"HEAD" else self._body)
         )
 
-    def _groups_of(self, path: str) -> list[str]:
-        """Return the groups of the route's pattern. With `..`, one could leave the target's path."""
+    def _groups_of(self, path: str, count: int) -> list[str]:
+        """Return the first groups of the route's pattern. With `..`, one could leave the path."""
         path, match = match_path(
             self._pattern, normal_path(path) if has_parent_segment(path) else path
         )
-        numbers = range(1, self._pattern.groups + 1)
+        numbers = range(1, count + 1)
         return [path[slice(*match.span(number))] if match else "" for number in numbers]
 
 

@@ -54,3 +54,12 @@ def test_every_reason_code_is_documented():
             re.findall(r'(?:bad\(|reason=)"([a-z0-9_]+)"', (root / "gslb" / module).read_text())
         )
     assert statuses - documented == set()
+
+
+def test_each_error_has_its_own_id_even_if_json_must_escape_it():
+    for request_id in (b"first", b'%b"\\'):
+        reply = error_response(429, "x", 'é "%d"', request_id, b"now", close=False, to_head=False)
+        head = parse_response(reply)
+        error = {"error": "x", "status": 429, "detail": 'é "%d"', "request_id": request_id.decode()}
+        assert reply[head.end :] == json.dumps(error).encode() + b"\n"
+        assert head.length == len(reply) - head.end

@@ -262,5 +262,5 @@ def _judge_password(verdict: passwords.Verdict) -> LoginResult:
     # Whoever guesses can cause this. As a 503, it would count against the region at other nodes.
     if verdict is passwords.Verdict.BUSY:
         fields = b"Retry-After: %d\r\n" % RETRY_AFTER_S
-        return Challenge(Refusal.of("login_busy")._replace(fields=fields))
-    return Challenge(Refusal.of("login_required")._replace(fields=_BASIC_CHALLENGE))
+        return Challenge(Refusal.of("login_busy", fields))
+    return Challenge(Refusal.of("login_required", _BASIC_CHALLENGE))

@@ -7,7 +7,6 @@ from urllib.parse import quote
 
 from gslb.balancer.proxy.exchange import Challenge, HttpExchange, LoginAdmission, OwnResponse
 from gslb.balancer.proxy.identity import SETS_MAX, removal_of
-from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.routing.rewrite import CREDENTIALS, HeaderEdits
 from gslb.http.client_address import address_text
 from gslb.http.forwarding import SUBREQUEST_FIELDS, response_head, split_message
@@ -62,16 +61,15 @@ def verdict(
     if head.status < HTTPStatus.MULTIPLE_CHOICES:
         return LoginAdmission(_lines(head, auth.headers))
 
-    writer = exchange.connection.writer
     if head.status == HTTPStatus.UNAUTHORIZED and auth.sign_in and _is_for_page(exchange):
         start = (
             b"HTTP/1.1 302 Found\r\nLocation: %b\r\nContent-Length: 0\r\nCache-Control: no-store\r\n"
             % _sign_in_url(auth.sign_in, exchange)
         )
         return Challenge(
-            OwnResponse(HTTPStatus.FOUND, "sign_in", partial(writer.own_head, start), edits)
+            OwnResponse(HTTPStatus.FOUND, "sign_in", lambda one: one.own_head(start), edits)
         )
-    build = partial(_passed_on, writer, head, body, to_head=exchange.method == b"HEAD")
+    build = partial(_passed_on, head, body)
     if head.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
         return OwnResponse(head.status, "sign_on_failed", build, edits)
     return Challenge(OwnResponse(head.status, "sign_on_refused", build, edits))
@@ -97,14 +95,14 @@ def _sign_in_url(sign_in: str, exchange: HttpExchange) -> bytes:
     return (url if len(url) <= TARGET_BYTES_MAX else sign_in).encode()
 
 
-def _passed_on(
-    writer: ResponseWriter, head: ResponseHead, body: bytes, request_id: bytes, *, to_head: bool
-) -> bytes:
+def _passed_on(head: ResponseHead, body: bytes, exchange: HttpExchange) -> bytes:
+    writer = exchange.connection.writer
     lines = response_head(head, 0, writer.closing, writer.runtime.date)
     lines = removal_of(("Content-Length", "Set-Cookie", "X-Request-Id")).apply(lines)[:-2]
     if head.status not in _WITHOUT_BODY:
         lines += b"Content-Length: %d\r\n" % len(body)
-    return b"%bX-Request-Id: %b\r\n\r\n%b" % (lines, request_id, b"" if to_head else body)
+    sent = b"" if exchange.method == b"HEAD" else body
+    return b"%bX-Request-Id: %b\r\n\r\n%b" % (lines, exchange.request_id, sent)
 
 
 def _scheme(exchange: HttpExchange) -> bytes:

@@ -1,3 +1,5 @@
+from urllib.parse import quote
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -118,3 +120,12 @@ def test_redirect_location_detects_host_variable_and_relative_form():
     assert RedirectLocation("https://{host}/").names_host
     assert not RedirectLocation("https://a/").names_host
     assert not RedirectLocation("/x").absolute
+
+
+@pytest.mark.parametrize(
+    ("to", "safe"), [("/x/{1}", "%/:@!$'()*,&+;="), ("/x/?{1}", "%/:@!$'()*,")]
+)
+def test_a_group_is_escaped_as_by_urllib(to, safe):
+    group = bytes(range(0x21, 0x7F)).decode()
+    location = RedirectLocation(to).of("http", "a", "/", "", [group])
+    assert location.decode() == to.replace("{1}", quote(group, safe))
