@@ -19,6 +19,7 @@ from gslb.balancer.limits.rate import LimitKey, Usage, counter_of, short
 from gslb.balancer.limits.table import CounterTable
 from gslb.balancer.proxy.exchange import HttpExchange, Refusal, Step, Verdict, Wait
 from gslb.balancer.proxy.runtime import Runtime
+from gslb.balancer.routing.guard_filter import GuardFilter
 from gslb.balancer.routing.possible_routes import PossibleRoutes
 from gslb.common.metrics import LIMITED
 from gslb.common.telemetry import MICROSECONDS, Cells, Counters
@@ -120,6 +121,7 @@ class Limiter:
         self._route_steps: dict[int, dict[tuple[str, int], Step]] = {}
         self._route_counts: set[tuple[str, int]] = set()
         self._possible: PossibleRoutes
+        self._filter: GuardFilter
 
         # What control hasn't been told yet, by the name of the counter.
         self._usage: dict[bytes, Usage] = {}
@@ -157,6 +159,7 @@ class Limiter:
         limited = [route for route in balancer.routes if route.limits]
         if limited:
             self._possible = PossibleRoutes(balancer.routes, lambda route: bool(route.limits))
+            self._filter = GuardFilter(balancer.routes, lambda route: bool(route.limits))
         self._route_steps = {
             id(route): {
                 self._count_of(name, route): self.steps(route, [name])[0] for name in route.limits
@@ -224,8 +227,11 @@ class Limiter:
             return []
         route_steps = self._route_steps
         possible = self._possible
+        may_concern = self._filter.may_concern
 
         def limit_as_other_routes(exchange: HttpExchange) -> Verdict | None:
+            if not may_concern(route, exchange):
+                return None
             counted = own
             for other in possible.likely(route, exchange):
                 steps = route_steps[id(other)]

@@ -32,7 +32,6 @@ from gslb.balancer.proxy.runtime import RouteDeadlines, Runtime
 from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.streams import admit_stream, notice_event_stream
-from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.actions import compile_actions
 from gslb.balancer.routing.cors import Cors, choose_for_cors, is_preflight
 from gslb.balancer.routing.fixed_response import FixedResponse
@@ -43,6 +42,7 @@ from gslb.balancer.routing.location import (
     remove_server_origin,
     translate_service_name,
 )
+from gslb.balancer.routing.request_access import RequestAccess
 from gslb.balancer.routing.request_limits import RequestLimits, request_limits
 from gslb.balancer.routing.rewrite import (
     HeaderEdits,
@@ -54,7 +54,7 @@ from gslb.balancer.routing.router import Router
 from gslb.balancer.routing.split import TrafficSplitter, is_depleted
 from gslb.balancer.sessions.stickiness import CookieStickiness, RemoteSession
 from gslb.errors import HttpError
-from gslb.http.client_address import NOBODY, client_key, parse_address
+from gslb.http.client_address import client_key
 from gslb.http.compression import Compression, coded_head, not_modified_head
 from gslb.model import Balancer, Buffering, BuiltinLimit, Respond, Route, Split
 from gslb.model.server_address import unix_path
@@ -134,7 +134,7 @@ class Rules:
         }
         self.own_edits = own_response_edits(balancer.response_fields)
         has_access_rules = balancer.access or any(route.is_restricted for route in balancer.routes)
-        self._access = AccessControl(balancer, secrets) if has_access_rules else None
+        self._access = RequestAccess(balancer, secrets) if has_access_rules else None
         self.logins.configure(balancer, pools, self._access, self.own_edits)
 
         services = balancer.region_failover.of_route
@@ -160,8 +160,8 @@ class Rules:
     def _foreign_route(self, balancer: Balancer, secrets: Sequence[bytes]) -> CompiledRoute:
         """Return the route of regions/boundary.py. Only the balancer's own access rule applies."""
         route = CompiledRoute(_NOT_FOUND, cast("ProxyPool", None), self._runtime)
-        access = AccessControl(replace(balancer, routes=()), secrets)
-        checks = (_verify_client, partial(_check_access, access)) if balancer.access else ()
+        access = RequestAccess(replace(balancer, routes=()), secrets)
+        checks = (partial(_check_access, access),) if balancer.access else ()
         route.steps = *checks, self._restrict_client, self._failover.to_own_regions
         route.shedding_steps = route.steps_after_login = route.steps
         return route
@@ -229,9 +229,9 @@ class Rules:
         return route
 
     def _checks(self, config: Route) -> Iterator[Step]:
-        if self._access is not None or self._limiter.exempt:
-            yield _verify_client
-        if self._access is not None:
+        if self._limiter.exempt:
+            yield HttpExchange.client_verified
+        if self._access is not None and self._access.can_refuse:
             yield partial(_check_access, self._access)
         # Browsers send a preflight without credentials, so it must not need a login.
         if config.cors is not None:
@@ -411,20 +411,18 @@ def _has_sessions(pools: Iterable[ProxyPool]) -> bool:
 # The other steps of a request, in their order
 
 
-def _verify_client(exchange: HttpExchange) -> None:
-    exchange.client_verified(parse_address(exchange.verified_address().decode()) or NOBODY)
-
-
-def _check_access(access: AccessControl, exchange: HttpExchange) -> Refusal | None:
+def _check_access(rules: RequestAccess, exchange: HttpExchange) -> Refusal | None:
+    route = exchange.route.config
+    access = rules.for_refusals(route, exchange)
     # An upload comes here twice, and a reload may have replaced its route in between.
-    if exchange.checked_for is exchange.route:
+    if access is None or exchange.checked_for is exchange.route:
         return None
     exchange.access_checked()
 
     # A certificate counts only if the client has presented it on this very connection.
     has_certificate = exchange.hop is None and bool(exchange.connection.peer.certificate.lines)
-    route = exchange.route.config
-    denial = access.refusal(route, exchange, exchange.client, has_certificate=has_certificate)
+    client = exchange.verified_client()
+    denial = access.refusal(route, exchange, client, has_certificate=has_certificate)
     if denial is None:
         return None
     if denial.route is not None and denial.route is not route:

@@ -22,13 +22,13 @@ DECODINGS_MAX = 3
 
 # These are the characters to which no server gives a meaning, and the escapes that clients write
 # for punctuation and for text that isn't ASCII. Nobody needs to escape a letter or a digit.
-_TEXT = (
-    r"(?:[-\w!\"$&'()*+,:<=>@\[\]^`{|}~]++"
-    r"|%(?i:2[1246-9a-c]|3[ac-e]|[46]0|5[bde]|7[b-e]|[89a-f][0-9a-f]))"
-)
+_LITERAL = r"[-\w!\"$&'()*+,:<=>@\[\]^`{|}~]++"
+_TEXT = rf"(?:{_LITERAL}|%(?i:2[1246-9a-c]|3[ac-e]|[46]0|5[bde]|7[b-e]|[89a-f][0-9a-f]))"
 # A slash, a dot or a space is plain only if text follows. Servers merge slashes and resolve dot
 # segments, and some trim the spaces around a segment and the dots at its end.
 _match_plain = re.compile(rf"(?:(?:/\.*+|(?:\.|%20)*){_TEXT})*/?", re.ASCII).match
+# This matches a target whose whole path is plain, and has no escapes.
+is_literal_target = re.compile(rf"(?:/?+\.*+{_LITERAL})*/?+(?:\?|\Z)".encode()).match
 
 _find_non_ascii = re.compile("%[89a-f]").search
 _ASCII_ESCAPE = re.compile("%(?![89a-f])")

@@ -32,7 +32,7 @@ from gslb.balancer.proxy.regions.region_failover import UNSENT, RegionFailover
 from gslb.balancer.proxy.runtime import Deadlines, RouteDeadlines, Runtime
 from gslb.balancer.proxy.servers.connector import Connector
 from gslb.balancer.proxy.servers.pool import ProxyPool
-from gslb.balancer.routing.access import AccessControl
+from gslb.balancer.routing.request_access import RequestAccess
 from gslb.balancer.routing.request_limits import request_limits
 from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.http.cookies import with_private_cookies
@@ -71,11 +71,11 @@ class Logins:
         self,
         balancer: Balancer,
         pools: Mapping[str, ProxyPool],
-        access: AccessControl | None,
+        access: RequestAccess | None,
         own_edits: HeaderEdits | None,
     ) -> None:
         """Apply a new Plan. For `own_edits`, see Rules."""
-        self._access = access if access is not None and access.has_logins else None
+        self._access = access if access is not None and access.with_guards.has_logins else None
         self._own_edits = own_edits
         # A sign-on server may trust a field that a route sets, so it must not get the client's.
         self._set_fields: dict[Auth, dict[str, str]] = {}
@@ -134,7 +134,10 @@ class Logins:
         return None if may_fail_over and self._failover.has_other else verdict
 
     def _logins_of(self, exchange: HttpExchange) -> Sequence[Auth]:
-        return self._access.logins(exchange.route.config, exchange) if self._access else ()
+        if self._access is None:
+            return ()
+        route = exchange.route.config
+        return self._access.for_logins(route, exchange).logins(route, exchange)
 
     def _verdict(
         self, exchange: HttpExchange, logins: Sequence[Auth], names: tuple[str, ...]

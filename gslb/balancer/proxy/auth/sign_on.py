@@ -32,7 +32,7 @@ def question(auth: ForwardAuth, exchange: HttpExchange, reserved: tuple[str, ...
     """
     removed = *_NOT_ASKED_WITH, *(name for name in reserved if name.lower() not in CREDENTIALS)
     head = removal_of(removed).apply(split_message(exchange.as_received)[0])
-    client = address_text(exchange.client)
+    client = address_text(exchange.verified_client())
     return _QUESTION % (
         auth.path.encode(),
         _remove_forwarded(b"", head[head.index(b"\n") : -2]),
