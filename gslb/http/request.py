@@ -16,7 +16,8 @@ COOKIE_LINE = re.compile(rb"\n(?i:cookie):([^\r]*+)")
 @lru_cache(NAMES_MAX)
 def _field(name: bytes) -> re.Pattern[bytes]:
     """Return a pattern for a field's lines in a valid head. Values may have trailing blanks."""
-    return re.compile(rb"\n" + re.escape(name) + rb":[ \t]*+([^\r\n]*+)", re.IGNORECASE)
+    # Each line ends with CRLF, and `[^\r]` is three times as fast as a class of two characters.
+    return re.compile(rb"\n(?i:%b):[ \t]*+([^\r]*+)" % re.escape(name))
 
 
 @lru_cache(NAMES_MAX)

@@ -24,12 +24,10 @@ def filter_trailers(exchange: HttpExchange, names: tuple[str, ...]) -> None:
 
 
 def set_identity(exchange: HttpExchange, names: tuple[str, ...], lines: bytes) -> None:
-    """Remove the fields with these `names` from a request, and add the `lines` of its logins.
+    """Remove the fields with one or more `names` from a request, and add the `lines` of its logins.
 
     The lines are added after the client's Connection field was applied, so that can't drop them.
     """
-    if not names:
-        return
     remove = removal_of(names).apply
     head, body = split_message(exchange.request.message)
     if is_chunked(head):

@@ -273,6 +273,9 @@ class RequestPlacement(NamedTuple):
         return self._replace(history=self.history._replace(wait=wait))
 
     def rates_counted(self, is_counted: bool) -> RequestPlacement:
+        # Each single sign-on comes here twice, and `_replace` is slow.
+        if self is INITIAL_PLACEMENT or self is _RATES_COUNTED:
+            return _RATES_COUNTED if is_counted else INITIAL_PLACEMENT
         return self._replace(history=self.history._replace(is_rate_counted=is_counted))
 
     def copy_changed(self, copy: RegionCopy) -> RequestPlacement:
@@ -283,3 +286,4 @@ MAY_TURN_BACK = OFFERED, MOVED
 
 # All requests begin with this one value, so those that are simply served here allocate nothing.
 INITIAL_PLACEMENT = RequestPlacement()
+_RATES_COUNTED = RequestPlacement(history=RequestHistory(is_rate_counted=True))

@@ -42,6 +42,7 @@ from gslb.model import Auth, Balancer, ForwardAuth, Route
 
 # The realm is fixed, because browsers no longer show it.
 _BASIC_CHALLENGE = b'WWW-Authenticate: Basic realm="Restricted", charset="UTF-8"\r\n'
+_ADMITTED = LoginAdmission()
 
 
 class Logins:
@@ -102,7 +103,8 @@ class Logins:
         names = _identity_fields(exchange, logins)
         verdict = self._verdict(exchange, logins, names)
         if verdict is None:
-            set_identity(exchange, names, exchange.identity_from(logins))
+            if names:
+                set_identity(exchange, names, exchange.identity_from(logins))
             exchange.login_passed()
         return verdict
 
@@ -143,14 +145,16 @@ class Logins:
         self, exchange: HttpExchange, logins: Sequence[Auth], names: tuple[str, ...]
     ) -> Verdict | None:
         for auth in logins:
-            result = exchange.login_results.get(auth) or self._ask(auth, exchange, names)
+            known = exchange.login_results.get(auth) if exchange.login_results else None
+            result = known or self._ask(auth, exchange, names)
             if isinstance(result, WaitForLogin):
                 exchange.rates_counted()
                 return result
             if not isinstance(result, LoginAdmission):
                 exchange.login_refused(auth)
                 return result
-            exchange.login_ended(auth, result)
+            if known is None:
+                exchange.login_ended(auth, result)
         return None
 
     # Asking
@@ -259,7 +263,7 @@ def _identity_fields(exchange: HttpExchange, logins: Sequence[Auth]) -> tuple[st
 
 def _judge_password(verdict: passwords.Verdict) -> LoginResult:
     if verdict is passwords.Verdict.ADMITTED:
-        return LoginAdmission()
+        return _ADMITTED
     if verdict is passwords.Verdict.UNAVAILABLE:
         return Unserved("passwords_unavailable")
     # Whoever guesses can cause this. As a 503, it would count against the region at other nodes.

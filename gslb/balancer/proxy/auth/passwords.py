@@ -109,7 +109,8 @@ class _Attempts:
 class _FileUsers:
     """The users of one file, who also lend their hashes to unknown names."""
 
-    def __init__(self, users: Users) -> None:
+    def __init__(self, path: str, users: Users) -> None:
+        self.path = os.fsencode(path)
         self.hashes = users.hashes
         self._decoys = tuple(users.hashes.values())
 
@@ -151,7 +152,7 @@ class PasswordChecker:
 
     def set_users(self, files: Mapping[str, Users]) -> None:
         """Replace the users of all files, by path. A file that can't be read is left out."""
-        self._files = {path: _FileUsers(users) for path, users in files.items()}
+        self._files = {path: _FileUsers(path, users) for path, users in files.items()}
 
     def check(
         self,
@@ -179,7 +180,7 @@ class PasswordChecker:
 
         own_hash = users.hashes.get(name, b"")
         digest = self._salted.copy()
-        digest.update(b"\0".join((os.fsencode(auth.file), name, password, own_hash, client)))
+        digest.update(b"\0".join((users.path, name, password, own_hash, client)))
         key = digest.digest()
         if key in self._admitted:
             self._admitted.move_to_end(key)

@@ -6,8 +6,8 @@ from http import HTTPStatus
 from urllib.parse import quote
 
 from gslb.balancer.proxy.exchange import Challenge, HttpExchange, LoginAdmission, OwnResponse
-from gslb.balancer.proxy.identity import SETS_MAX, removal_of
-from gslb.balancer.routing.rewrite import CREDENTIALS, HeaderEdits
+from gslb.balancer.proxy.identity import SETS_MAX, removal_of, unverifiable_fields
+from gslb.balancer.routing.rewrite import HeaderEdits
 from gslb.http.client_address import address_text
 from gslb.http.forwarding import SUBREQUEST_FIELDS, response_head, split_message
 from gslb.http.request_head import HOP_BY_HOP, TARGET_BYTES_MAX
@@ -30,8 +30,7 @@ def question(auth: ForwardAuth, exchange: HttpExchange, reserved: tuple[str, ...
 
     Authorization and Cookie stay even then, because they hold what is to be checked.
     """
-    removed = *_NOT_ASKED_WITH, *(name for name in reserved if name.lower() not in CREDENTIALS)
-    head = removal_of(removed).apply(split_message(exchange.as_received)[0])
+    head = _removal_for(reserved).apply(split_message(exchange.as_received)[0])
     client = address_text(exchange.verified_client())
     return _QUESTION % (
         auth.path.encode(),
@@ -43,6 +42,11 @@ def question(auth: ForwardAuth, exchange: HttpExchange, reserved: tuple[str, ...
         client,
         client,
     )
+
+
+@lru_cache(SETS_MAX)
+def _removal_for(reserved: tuple[str, ...]) -> HeaderEdits:
+    return removal_of((*_NOT_ASKED_WITH, *unverifiable_fields(reserved)))
 
 
 def cookies_of(head: ResponseHead) -> bytes:
