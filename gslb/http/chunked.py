@@ -143,8 +143,21 @@ def _skip_chunks(data: bytes, offset: int, steps: int) -> tuple[int, int]:
 
         # A small chunk is often followed by more, so skip the whole run with one match.
         steps -= 1
-        small = _SMALL_CHUNKS(data, offset) if size <= SMALL_BYTES_MAX else None
-        offset = chunk_end + 2 if small is None else small.end()
+        if size <= SMALL_BYTES_MAX and (small := _SMALL_CHUNKS(data, offset)):
+            offset = small.end()
+            continue
+
+        # Most programs fill one buffer again and again, so the next line needs only a comparison.
+        between = b"\r\n" + line[0]
+        stride = len(between) + size
+        while (
+            steps
+            and data.startswith(between, chunk_end)
+            and data.startswith(b"\r\n", chunk_end + stride)
+        ):
+            chunk_end += stride
+            steps -= 1
+        offset = chunk_end + 2
     return offset, steps
 
 
@@ -462,6 +475,15 @@ class ChunkDecoder:
                 payload.append(b"".join([chunk[chunk.index(_LF) + 1 : -2] for chunk in chunks]))
                 self.size_bytes += len(payload[-1])
                 offset = run.end()
+            elif size > SMALL_BYTES_MAX and data.startswith(line[0], line.end() + size + 2):
+                # Chunks with the same size line lie at equal distances: see `_skip_chunks`.
+                size_line = line[0]
+                stride = len(size_line) + size + 2
+                while data.startswith(size_line, offset):
+                    offset += stride
+                starts = range(line.end(), offset, stride)
+                payload += [view[start : start + size] for start in starts]
+                self.size_bytes += size * len(starts)
             else:
                 start = line.end()
                 payload.append(view[start : start + size])

@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from typing import ClassVar
 
 from gslb.balancer.proxy.abandoned import keep_slot_if_running
-from gslb.balancer.proxy.bodies.uploads import remove_chunking
+from gslb.balancer.proxy.bodies.uploads import without_chunking
 from gslb.balancer.proxy.client_side import CLIENT_LEFT, ClientSide
 from gslb.balancer.proxy.departure import Departure
 from gslb.balancer.proxy.handler import RequestHandler, SharedComponents
@@ -206,11 +206,12 @@ class Connection(ClientSide):
             message = (
                 request_lines(head, exchange.hop or self.peer, host, exchange.upgrade) + ending
             )
-        request.edited(message + body)
 
         # If a chunked body is already complete, its length is known and it needs no chunks.
         if head.length == CHUNKED and not request.body_left:
-            remove_chunking(request)
+            request.edited(without_chunking(message, body))
+        else:
+            request.edited(message + body)
         if names_client and (reason := self._refusal_of_forwarded()):
             handler.shed(reason)
             return False

@@ -326,3 +326,24 @@ def test_decoding_can_stop_after_any_part(chunks, read_bytes, trailers):
 
 def test_an_empty_body_has_no_payload_that_a_compressor_would_flush():
     assert ChunkedBody("server", payload_only=True).feed(b"0\r\n\r\n") == ([], 5)
+
+
+EQUAL_CHUNKS = (b"100\r\n" + b"100\r\n".ljust(256, b"x") + b"\r\n") * 3  # with a decoy in each
+
+
+@pytest.mark.parametrize("offset", [*range(263 - 2, 263 + 5), 2 * 263 - 2, 3 * 263 - 1])
+def test_each_byte_between_equal_chunks_is_checked(offset):
+    data = EQUAL_CHUNKS[:offset] + b"?" + EQUAL_CHUNKS[offset + 1 :] + b"0\r\n\r\n"
+    with pytest.raises(HttpError):
+        ChunkedBody("client").feed(data)
+
+
+def test_equal_chunks_are_decoded_wherever_a_read_ends():
+    data = EQUAL_CHUNKS + b"101\r\n" + b"y" * 257 + b"\r\n0\r\n\r\n"
+    expected = b"100\r\n".ljust(256, b"x") * 3 + b"y" * 257
+    for cut in range(len(data)):
+        body, decoder = ChunkedBody("client"), ChunkDecoder()
+        parts = [b"".join(body.feed(part)[0]) for part in (data[:cut], data[cut:])]
+        payload = b"".join(piece for part in parts for piece in decoder.feed(part))
+        assert (payload, decoder.size_bytes, body.done) == (expected, len(expected), True)
+        assert not decoder.needs_chunks

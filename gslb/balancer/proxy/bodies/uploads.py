@@ -296,12 +296,11 @@ class SpooledUpload:
             request.spool_released()
 
 
-def remove_chunking(request: UpstreamRequest) -> None:
-    """Give a request whose chunked body came with its head a Content-Length, if it can have one."""
-    if grpc.is_call(request.message):
-        return
-    head, chunks = split_message(request.message)
-    decoder = ChunkDecoder()
-    body = b"".join(decoder.feed(chunks))
-    if not decoder.needs_chunks:
-        request.edited(with_content_length(head, len(body)) + body)
+def without_chunking(head: bytes, chunks: bytes) -> bytes:
+    """Join a head and the whole chunked body that came with it, with a Content-Length if possible."""
+    if not grpc.is_call(head):
+        decoder = ChunkDecoder()
+        payload = decoder.feed(chunks)
+        if not decoder.needs_chunks:
+            return b"".join((with_content_length(head, decoder.size_bytes), *payload))
+    return head + chunks
