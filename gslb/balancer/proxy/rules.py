@@ -33,7 +33,7 @@ from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.streams import admit_stream, notice_event_stream
 from gslb.balancer.routing.actions import compile_actions
-from gslb.balancer.routing.cors import Cors, choose_for_cors, is_preflight
+from gslb.balancer.routing.cors import Cors, choose_for_cors
 from gslb.balancer.routing.fixed_response import FixedResponse
 from gslb.balancer.routing.location import (
     LocationRewrite,
@@ -432,9 +432,8 @@ def _check_access(rules: RequestAccess, exchange: HttpExchange) -> Refusal | Non
 
 def _answer_preflight(edits: HeaderEdits | None, exchange: HttpExchange) -> OwnResponse | None:
     cors = exchange.route.cors
-    if cors is None or not is_preflight(exchange):
+    if cors is None or (start := cors.answer(exchange)) is None:
         return None
-    start = cors.preflight_start(exchange)
     return OwnResponse(204, "route", lambda one: one.own_head(start), edits)
 
 

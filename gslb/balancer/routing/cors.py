@@ -17,28 +17,26 @@ from gslb.model.cors import ANY_ORIGIN
 _remove_grants = re.compile(
     rb"\naccess-control-allow-(?:origin|credentials):[^\n]*+", re.IGNORECASE
 ).sub
-_varies_by_origin = re.compile(
-    rb"\nvary:(?:[^\r\n]*,)?[ \t]*+origin[ \t]*+[,\r]", re.IGNORECASE
-).search
-_METHOD = b"access-control-request-method"
+_varies_by_origin = re.compile(rb"\n(?i:vary):(?:[^\r,]*+,)*?[ \t]*+(?i:origin)[ \t]*+[,\r]").search
 _PREFLIGHT_START = (
     b"HTTP/1.1 204 No Content\r\n"
     b"Vary: Origin, Access-Control-Request-Method, Access-Control-Request-Headers\r\n"
 )
 
 
-def is_preflight(request: Request) -> bool:
-    """Return whether a request asks for permission to send another one."""
-    if request.method != b"OPTIONS" or request.header(b"origin") is None:
-        return False
-    return bool(request.header(_METHOD))
+def _asked_for(request: Request) -> tuple[bytes, bytes] | None:
+    """Return the origin and the method of a preflight, or None if the request is no preflight."""
+    if request.method != b"OPTIONS" or (origin := request.header(b"origin")) is None:
+        return None
+    method = request.header(b"access-control-request-method")
+    return (origin, method) if method else None
 
 
 def announced_request(request: Request) -> Request | None:
     """Return the request for which a preflight asks permission, or None if it is no preflight."""
-    if not is_preflight(request):
+    if (asked := _asked_for(request)) is None:
         return None
-    method = request.header(_METHOD) or b""
+    _, method = asked
     address = request.verified_address()
     return Request(method, request.host, request.target, request.head, address, request.listener)
 
@@ -72,12 +70,20 @@ class Cors:
         self._headers = _line("Allow-Headers", rule.headers)
         self._max_age = _line("Max-Age", [f"{rule.max_age_s:.0f}"])
 
-    def preflight_start(self, request: Request) -> bytes:
+    def answer(self, request: Request) -> bytes | None:
+        """Return the `preflight_start` for a request as it came, or None if it is no preflight."""
+        asked = _asked_for(request)
+        return None if asked is None else self._start(request, *asked)
+
+    def preflight_start(self, announced: Request) -> bytes:
         """Return the first lines of the response to a preflight. `apply` adds the origin."""
-        if not self._for_any and request.header(b"origin") not in self._grants:
+        return self._start(announced, announced.header(b"origin"), announced.method)
+
+    def _start(self, request: Request, origin: bytes | None, method: bytes) -> bytes:
+        if not self._for_any and origin not in self._grants:
             return _PREFLIGHT_START
         # `*` wouldn't do for "all": it is no wildcard with credentials, or for Authorization.
-        methods = self._methods or b"Access-Control-Allow-Methods: %b\r\n" % request.header(_METHOD)
+        methods = self._methods or b"Access-Control-Allow-Methods: %b\r\n" % method
         headers = self._headers
         if not headers and (names := request.header(b"access-control-request-headers")):
             headers = b"Access-Control-Allow-Headers: %b\r\n" % names

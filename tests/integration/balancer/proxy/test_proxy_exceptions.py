@@ -280,7 +280,7 @@ async def test_in_a_request_that_was_deferred(run, backend, bug, monkeypatch):
 async def test_if_the_error_fails_too_the_connection_is_closed(run, backend, bug):
     running = await run(pool_of([await backend()]))
     bug(WriteBatch, "flush")
-    bug(ResponseWriter, "error")
+    bug(ResponseWriter, "respond")
     assert await talk(running.port, GET) == b""
     await all_is_released(running)
 
