@@ -55,7 +55,8 @@ def packed_address(text: str) -> bytes | None:
     """Like `parse_address`, but return the 4 or 16 bytes, which takes less time."""
     if (":" in text or "[" in text) and (match := _match_with_port(text)):
         text = match[1] or match[2] or ""
-    text = text.partition("%")[0]
+    if "%" in text:
+        text = text.partition("%")[0]
     # The C library is as strict as `ipaddress`, and takes a tenth of its time.
     try:
         packed = socket.inet_pton(socket.AF_INET6 if ":" in text else socket.AF_INET, text)

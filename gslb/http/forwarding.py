@@ -39,7 +39,8 @@ _FORWARDING_FIELDS = frozenset(
         b"x-request-id",
     }
 )
-_ALWAYS_DROPPED = _FORWARDING_FIELDS | {*HOP_BY_HOP, b"x-gslb-hop", b"x-gslb-probe"}
+_HOP_BY_HOP = frozenset(HOP_BY_HOP)
+_ALWAYS_DROPPED = _FORWARDING_FIELDS | _HOP_BY_HOP | {b"x-gslb-hop", b"x-gslb-probe"}
 
 
 def _lines_named(*field_names: bytes) -> bytes:
@@ -336,8 +337,8 @@ def upgrades(head: RequestHead, allowed: frozenset[bytes]) -> bytes:
     """
     if not head.upgrade or head.length != 0:
         return b""
-    requested = (protocol.strip(b" \t") for protocol in head.upgrade.split(b","))
-    return b", ".join(protocol for protocol in requested if protocol in allowed)
+    requested = [protocol.strip(b" \t") for protocol in head.upgrade.split(b",")]
+    return b", ".join([protocol for protocol in requested if protocol in allowed])
 
 
 def switch_head(head: ResponseHead, offered: bytes) -> bytes:
@@ -374,7 +375,7 @@ def response_head(head: ResponseHead, length: int | None, close: bool, date: byt
     else:
         remove = _REMOVE_FOR_NO_LENGTH if no_length else _REMOVE_FOR_OTHERS
     rest = remove(b"", head.data[_STATUS_END : head.end - 2]).removeprefix(b" ")
-    if head.options:
+    if not head.options <= _HOP_BY_HOP:  # or all that they name is gone already
         reason, _, fields = rest.partition(b"\n")
         rest = b"%b\n%b" % (reason, _without_named(fields, head.options))
 

@@ -309,18 +309,11 @@ class Connection(ClientSide):
         """Return the error for a request from a proxy or another node, if it is to get one."""
         # Such a connection carries the requests of many clients, so the limit on a client's
         # connections is checked for each request.
-        if not self._count_for_client():
-            return "client_limited"
-        return "route_differs" if self.handler.is_misdirected() else None
-
-    def _count_for_client(self) -> bool:
-        """Attribute a proxy's connection to the client of its current request.
-
-        Returns:
-            False if that client already has too many connections.
-        """
         address = self.client_address()
-        return address == self.peer.address or self.runtime.clients.attribute(self, address)
+        if address != self.peer.address and not self.runtime.clients.attribute(self, address):
+            return "client_limited"
+        is_misdirected = self.handler.exchange.hop is not None and self.handler.is_misdirected()
+        return "route_differs" if is_misdirected else None
 
     def _split_body(self, data: bytes) -> tuple[Sequence[bytes | memoryview], bytes]:
         """Split `data` into the pieces of the current body, as they are forwarded, and the rest.

@@ -1099,7 +1099,7 @@ class UpstreamRequest:
         pool = self.pool
         server = self.server
         if server is not None and pool is not None:
-            reason = self.blamed(reason)
+            reason = reason and self.blamed(reason)
             if reason:
                 self.count_loss(reason, fault)
             if pool.recorder is not None:
