@@ -193,7 +193,6 @@ class RequestHead:
         special_lines: The same.
     """
 
-    length = 0
     minor = 1
     close = False
     continues = False
@@ -203,7 +202,6 @@ class RequestHead:
     options: AbstractSet[bytes] = frozenset()
     is_login = False
     is_plain = True
-    specials = NO_SPECIALS
     first_lines = b""
     special_lines: Sequence[SpecialLine] = ()
 
@@ -215,8 +213,8 @@ class RequestHead:
         self.target = target
         self.host = host.lower()
         self.end = end
-        if length:
-            self.length = int(length)
+        self.length = int(length) if length else 0
+        self.specials = NO_SPECIALS
 
     def read_specials(
         self,

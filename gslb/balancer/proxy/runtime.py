@@ -32,6 +32,9 @@ class Runtime(HttpServer):
     proxy calls `configure` with each Plan, and `tick` in each sweep. See Proxy for the arguments.
     """
 
+    # Each request uses these. See HttpServer for the reason.
+    __slots__ = ("__dict__", "is_congested", "received", "sent", "sweep_schedule", "timeouts")
+
     balancer: Balancer
     timeouts: Timeouts  # those of the balancer
     default_host: bytes  # used for an HTTP/1.0 request without a Host

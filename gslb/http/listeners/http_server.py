@@ -76,6 +76,33 @@ class HttpServer:
         limit_log: The worker's; by default, a new one.
     """
 
+    # With its subclass's, these are more than the 30 attributes that CPython finds without a dictionary.
+    __slots__ = (
+        "access_log",
+        "clients",
+        "clock",
+        "connections",
+        "date",
+        "draining",
+        "epoch_s",
+        "head_deadline",
+        "head_s",
+        "id_prefix",
+        "idle_deadline",
+        "idle_s",
+        "keepalive_deadline",
+        "keepalive_s",
+        "limit_log",
+        "loop",
+        "now",
+        "number",
+        "parser",
+        "random",
+        "sweeper",
+        "wall_clock",
+        "wall_s",
+    )
+
     def __init__(
         self,
         clock: Callable[[], float],
