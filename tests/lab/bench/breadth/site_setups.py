@@ -22,6 +22,7 @@ def site_setups(backends: Backends) -> dict[str, Setup]:
         "redirect-group": _redirect_with_group(web),
         "on-success": _header_on_success(web),
         "error-page": _error_page(web, backends),
+        "closed-path": _closed_path(web),
     }
 
 
@@ -119,6 +120,18 @@ def _header_on_success(web: Sequence[str]) -> Setup:
         nginx=Nginx("add_header Cache-Control immutable;"),
         haproxy=HAProxy(["http-response set-header Cache-Control immutable if { status 200:299 }"]),
         caddy=Caddy(reverse_proxy={"headers": {"response": response}}),
+    )
+
+
+def _closed_path(web: Sequence[str]) -> Setup:
+    closed = {"match": {"path": "/admin/*"}, "respond": {"status": 403}}
+    refusal = {"handler": "static_response", "status_code": 403}
+    return Setup(
+        web,
+        balancer={"routes": [closed, ANY_ROUTE]},
+        nginx=Nginx(server=f"location /admin/ {{ return 403; }} location / {{ {PASS} }}"),
+        haproxy=HAProxy(["http-request deny if { path_beg /admin/ }"]),
+        caddy=Caddy([{"match": [{"path": ["/admin/*"]}], "handle": [refusal]}]),
     )
 
 

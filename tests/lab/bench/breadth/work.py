@@ -237,6 +237,9 @@ WORK: dict[str, dict[str, Load]] = {
     },
     "on-success": {"a header only for successes": kept(GET, Response(field=b"immutable"))},
     "error-page": {"a route's error page": kept(request("/closed"), Response(403, b"text/html"))},
+    "closed-path": {
+        "beside a route that responds with 403": kept(lambda rng: request(f"/{_hex(rng)}.html"))
+    },
     "cors": {
         "CORS, a response": kept(request(fields={"Origin": ORIGIN}), Response(field=GRANT)),
         "CORS, an answered preflight": kept(
