@@ -17,7 +17,9 @@ from gslb.model.cors import ANY_ORIGIN
 _remove_grants = re.compile(
     rb"\naccess-control-allow-(?:origin|credentials):[^\n]*+", re.IGNORECASE
 ).sub
-_varies_by_origin = re.compile(rb"\n(?i:vary):(?:[^\r,]*+,)*?[ \t]*+(?i:origin)[ \t]*+[,\r]").search
+_varies_by_origin = re.compile(
+    rb"\n(?i:vary):(?:[^\r\n,]*+,)*?[ \t]*+(?i:origin)[ \t]*+[,\r]"
+).search
 _PREFLIGHT_START = (
     b"HTTP/1.1 204 No Content\r\n"
     b"Vary: Origin, Access-Control-Request-Method, Access-Control-Request-Headers\r\n"
