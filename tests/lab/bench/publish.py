@@ -1,4 +1,4 @@
-"""Writes the results of a run into docs/concepts/performance.md, with a chart."""
+"""Writes the results of a run into docs/concepts/performance.md, with a chart, and their means into the README."""
 
 import os
 import platform
@@ -58,6 +58,10 @@ def write(
     for group, (name, write_section) in SECTIONS.items():
         if group in results:
             replace(f"{name} written", results[group], write_section(results[group]))
+    if "breadth" in results:
+        _replace_results(
+            root / "README.md", "means written", _breadth_sentences(results["breadth"])
+        )
 
 
 def _main_results(results: Mapping[str, Sequence[Row]]) -> list[str]:
@@ -66,7 +70,6 @@ def _main_results(results: Mapping[str, Sequence[Row]]) -> list[str]:
         "![The CPU time of a request, as in the table below](performance.svg)",
         _table("CPU time of a request", [*results["cpu"], *results["memory"]], PROXIES),
         _table("CPU time of a DNS answer", results["dns"], NAME_SERVERS),
-        _counts_table(results["instructions"]),
         _wrap(
             f"With the sample configuration, {edge.what} uses {edge.figure('gslb')} of memory, and "
             f"{region.what} {region.figure('gslb')}."
@@ -105,6 +108,34 @@ def _breadth_tables(rows: Sequence[Row]) -> str:
     return "\n\n".join([_markdown(lines), sentence, _markdown(worst)])
 
 
+def _breadth_sentences(rows: Sequence[Row]) -> str:
+    """The mean for each proxy, with the number of rows that this one has."""
+    rows = breadth.with_peers(rows)
+    means = breadth.means(rows)
+    each = [
+        f"{means[peer][0]:.2g} times that of {peer} over {means[peer][1]}"
+        for peer in PROXIES[1:]
+        if peer in means
+    ]
+    return _wrap(
+        "Each peer can do only some of "
+        "[the benchmark's kinds of work](docs/concepts/performance.md#many-kinds-of-work). As a "
+        f"geometric mean, gslb's CPU time is {each[0]} kinds, {', and '.join(each[1:])}. The worst "
+        f"kind costs {breadth.to_cheapest(rows[0]):.1f} times as much as with the cheapest peer."
+    )
+
+
+def _counts_table(rows: Sequence[Row]) -> str:
+    lines = [
+        ["Python's work for a request", "calls", "bytecode instructions"],
+        ["---", "---:", "---:"],
+    ]
+    for calls, instructions in zip(rows[::2], rows[1::2], strict=True):
+        counts = calls.figures["gslb"], round(instructions.figures["gslb"], -1)
+        lines.append([calls.what, *(f"{count:,.0f}" for count in counts)])
+    return _markdown(lines)
+
+
 def _commands_table(rows: Sequence[Row]) -> str:
     names = "gslb", "HAProxy"
     lines = [["CPU time", *names], ["---", "---:", "---:"]]
@@ -119,6 +150,7 @@ def _medians(row: Row, names: Sequence[str]) -> list[str]:
 # The groups that can be published alone: the name in their mark on the page, and what follows it.
 SECTIONS = {
     "breadth": ("breadth", _breadth_tables),
+    "instructions": ("counts", _counts_table),
     "commands": ("commands", _commands_table),
     "latency": ("latencies", _latency_table),
     "idle": ("idle costs", _idle_table),
@@ -165,17 +197,6 @@ def _table(title: str, rows: Sequence[Row], names: Sequence[str]) -> str:
     peer = names[1]
     lines = [[title, *names, f"gslb / {peer}"], ["---"] + ["---:"] * (len(names) + 1)]
     lines += [[row.what, *map(row.figure, names), row.ratio(peer)] for row in rows]
-    return _markdown(lines)
-
-
-def _counts_table(rows: Sequence[Row]) -> str:
-    lines = [
-        ["Python's work for a request", "calls", "bytecode instructions"],
-        ["---", "---:", "---:"],
-    ]
-    for calls, instructions in zip(rows[::2], rows[1::2], strict=True):
-        counts = calls.figures["gslb"], round(instructions.figures["gslb"], -1)
-        lines.append([calls.what, *(f"{count:,.0f}" for count in counts)])
     return _markdown(lines)
 
 

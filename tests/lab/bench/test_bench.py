@@ -186,7 +186,8 @@ def test_work_that_was_not_done_is_no_measurement(response, error):
 def test_publishing_replaces_the_results_and_keeps_the_rest(tmp_path):
     page = "docs/concepts/performance.md"
     (tmp_path / "docs/concepts").mkdir(parents=True)
-    shutil.copy(ROOT / page, tmp_path / page)
+    for name in (page, "README.md"):
+        shutil.copy(ROOT / name, tmp_path / name)
     figures = {"gslb": 90, "nginx": 60, "HAProxy": 70, "Caddy": 1200, "gdnsd": 5, "Knot": 6}
     row = Row("a row", "µs", figures, {name: [each] for name, each in figures.items()})
     memory = Row("memory", "MiB", figures)
@@ -210,7 +211,10 @@ def test_publishing_replaces_the_results_and_keeps_the_rest(tmp_path):
     assert "| geometric mean | 4 | 2 | 0.5 | 8 |\n| kinds of work | 2 | 1 | 1 | 1 |" in text
     assert "| dear | 80 µs |  |  |  | 10 µs | 8.0 |\n| cheap |" in text
     assert "| a command | 300 µs |  |" in text
+    assert "| a row | 90 | 90 |" in text
     assert "| full stack" not in text
+    readme = " ".join((tmp_path / "README.md").read_text().split())
+    assert "2 times that of nginx over 1 kinds, 0.5 times that of Caddy over 1. The worst" in readme
     assert text.endswith((ROOT / page).read_text()[-500:])
     for output in (text, publish.summary(results)):
         assert "| a row | 90 µs (90 to 90) | 60 µs (60 to 60) |" in output
