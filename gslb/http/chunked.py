@@ -136,6 +136,7 @@ def _skip_chunks(data: bytes, offset: int, steps: int) -> tuple[int, int]:
     Returns:
         The offset after them, and the number of steps that are left.
     """
+    last_size = 0
     while steps and (line := _PLAIN_SIZE_LINE(data, offset)) and (size := int(line[1], 16)):
         chunk_end = line.end() + size
         if not data.startswith(b"\r\n", chunk_end):
@@ -147,16 +148,18 @@ def _skip_chunks(data: bytes, offset: int, steps: int) -> tuple[int, int]:
             offset = small.end()
             continue
 
-        # Most programs fill one buffer again and again, so the next line needs only a comparison.
-        between = b"\r\n" + line[0]
-        stride = len(between) + size
-        while (
-            steps
-            and data.startswith(between, chunk_end)
-            and data.startswith(b"\r\n", chunk_end + stride)
-        ):
-            chunk_end += stride
-            steps -= 1
+        # Most programs fill one buffer again and again. The next line then needs only a comparison.
+        if size == last_size:
+            between = b"\r\n" + line[0]
+            stride = len(between) + size
+            while (
+                steps
+                and data.startswith(between, chunk_end)
+                and data.startswith(b"\r\n", chunk_end + stride)
+            ):
+                chunk_end += stride
+                steps -= 1
+        last_size = size
         offset = chunk_end + 2
     return offset, steps
 
@@ -468,6 +471,7 @@ class ChunkDecoder:
         view = memoryview(data)
         offset = self._chunk_remaining
         payload: list[bytes | memoryview] = [view[: offset - 2]] if offset > 2 else []
+        last_size = 0
         while (line := _PLAIN_SIZE_LINE(data, offset)) and (size := int(line[1], 16)):
             # After the first chunk, split a run of small ones with one call: see _SMALL_CHUNKS.
             if payload and size <= SMALL_BYTES_MAX and (run := _SMALL_CHUNKS(data, offset)):
@@ -475,7 +479,7 @@ class ChunkDecoder:
                 payload.append(b"".join([chunk[chunk.index(_LF) + 1 : -2] for chunk in chunks]))
                 self.size_bytes += len(payload[-1])
                 offset = run.end()
-            elif size > SMALL_BYTES_MAX and data.startswith(line[0], line.end() + size + 2):
+            elif size == last_size > SMALL_BYTES_MAX:
                 # Chunks with the same size line lie at equal distances: see `_skip_chunks`.
                 size_line = line[0]
                 stride = len(size_line) + size + 2
@@ -489,6 +493,7 @@ class ChunkDecoder:
                 payload.append(view[start : start + size])
                 self.size_bytes += size
                 offset = start + size + 2
+                last_size = size
 
         self._chunk_remaining = offset - len(data) if offset > len(data) else 0
         self.rest = data[offset:]

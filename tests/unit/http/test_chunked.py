@@ -328,10 +328,10 @@ def test_an_empty_body_has_no_payload_that_a_compressor_would_flush():
     assert ChunkedBody("server", payload_only=True).feed(b"0\r\n\r\n") == ([], 5)
 
 
-EQUAL_CHUNKS = (b"100\r\n" + b"100\r\n".ljust(256, b"x") + b"\r\n") * 3  # with a decoy in each
+EQUAL_CHUNKS = (b"100\r\n" + b"100\r\n".ljust(256, b"x") + b"\r\n") * 4  # with a decoy in each
 
 
-@pytest.mark.parametrize("offset", [*range(263 - 2, 263 + 5), 2 * 263 - 2, 3 * 263 - 1])
+@pytest.mark.parametrize("offset", [*range(2 * 263 - 2, 2 * 263 + 5), 3 * 263 - 2, 4 * 263 - 1])
 def test_each_byte_between_equal_chunks_is_checked(offset):
     data = EQUAL_CHUNKS[:offset] + b"?" + EQUAL_CHUNKS[offset + 1 :] + b"0\r\n\r\n"
     with pytest.raises(HttpError):
@@ -340,7 +340,7 @@ def test_each_byte_between_equal_chunks_is_checked(offset):
 
 def test_equal_chunks_are_decoded_wherever_a_read_ends():
     data = EQUAL_CHUNKS + b"101\r\n" + b"y" * 257 + b"\r\n0\r\n\r\n"
-    expected = b"100\r\n".ljust(256, b"x") * 3 + b"y" * 257
+    expected = b"100\r\n".ljust(256, b"x") * 4 + b"y" * 257
     for cut in range(len(data)):
         body, decoder = ChunkedBody("client"), ChunkDecoder()
         parts = [b"".join(body.feed(part)[0]) for part in (data[:cut], data[cut:])]
