@@ -312,8 +312,7 @@ class Connection(ClientSide):
         address = self.client_address()
         if address != self.peer.address and not self.runtime.clients.attribute(self, address):
             return "client_limited"
-        is_misdirected = self.handler.exchange.hop is not None and self.handler.is_misdirected()
-        return "route_differs" if is_misdirected else None
+        return "route_differs" if self.handler.is_misdirected() else None
 
     def _split_body(self, data: bytes) -> tuple[Sequence[bytes | memoryview], bytes]:
         """Split `data` into the pieces of the current body, as they are forwarded, and the rest.
