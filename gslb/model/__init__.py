@@ -7,10 +7,17 @@ regions and servers are up; small). Many of these types also define configuratio
 Import the types from here, not from the submodules.
 """
 
-from gslb.model.access import AccessPolicy, AccessRule, Auth, BasicAuth, ForwardAuth, NetworkSet
-from gslb.model.admin_access import AdminAccess, Operator, Scope
-from gslb.model.autoscaling import ScalingRule, Thresholds
-from gslb.model.balancing import (
+lazy from gslb.model.access import (
+    AccessPolicy,
+    AccessRule,
+    Auth,
+    BasicAuth,
+    ForwardAuth,
+    NetworkSet,
+)
+lazy from gslb.model.admin_access import AdminAccess, Operator, Scope
+lazy from gslb.model.autoscaling import ScalingRule, Thresholds
+lazy from gslb.model.balancing import (
     ACTIVE,
     INACTIVE,
     MAINTENANCE,
@@ -34,15 +41,15 @@ from gslb.model.balancing import (
     Sticky,
     Timeouts,
 )
-from gslb.model.breakers import BreakerPhase, BreakerRule, BreakerState, SlowStart
-from gslb.model.builtin_limits import BuiltinLimit
-from gslb.model.cors import CorsRule
-from gslb.model.forwarding import Forwarding, FrontDoorMode
-from gslb.model.hooks import Hook
-from gslb.model.identifiers import NodeId, OverrideTarget, ServerKey, service_key
-from gslb.model.limits import ConcurrencyLimit, Limits, RateLimit
-from gslb.model.listeners import UNIX, KeyPair, Listener, ListenTls, ServerTls
-from gslb.model.regions import (
+lazy from gslb.model.breakers import BreakerPhase, BreakerRule, BreakerState, SlowStart
+lazy from gslb.model.builtin_limits import BuiltinLimit
+lazy from gslb.model.cors import CorsRule
+lazy from gslb.model.forwarding import Forwarding, FrontDoorMode
+lazy from gslb.model.hooks import Hook
+lazy from gslb.model.identifiers import NodeId, OverrideTarget, ServerKey, service_key
+lazy from gslb.model.limits import ConcurrencyLimit, Limits, RateLimit
+lazy from gslb.model.listeners import UNIX, KeyPair, Listener, ListenTls, ServerTls
+lazy from gslb.model.regions import (
     TTL_MAX_S,
     Address,
     Client,
@@ -52,8 +59,8 @@ from gslb.model.regions import (
     Region,
     RegionAddresses,
 )
-from gslb.model.request_logs import RequestLogRule
-from gslb.model.routes import (
+lazy from gslb.model.request_logs import RequestLogRule
+lazy from gslb.model.routes import (
     UNLIMITED_BYTES,
     Buffering,
     CompressionRule,
@@ -67,7 +74,7 @@ from gslb.model.routes import (
     RouteTimeouts,
     Split,
 )
-from gslb.model.steering import (
+lazy from gslb.model.steering import (
     Candidate,
     Decision,
     Note,
@@ -82,7 +89,7 @@ from gslb.model.steering import (
     closest,
     host_of,
 )
-from gslb.model.traffic_weights import (
+lazy from gslb.model.traffic_weights import (
     FULL_WEIGHT,
     Destination,
     Factor,
@@ -91,7 +98,7 @@ from gslb.model.traffic_weights import (
     SpilloverCause,
     TrafficWeight,
 )
-from gslb.model.world import (
+lazy from gslb.model.world import (
     RECONNECT_ROUND_S,
     GeoSource,
     Leadership,
@@ -104,7 +111,7 @@ from gslb.model.world import (
     World,
     service_of,
 )
-from gslb.model.zones import (
+lazy from gslb.model.zones import (
     Record,
     Secondary,
     SecondaryView,

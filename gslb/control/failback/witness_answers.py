@@ -13,10 +13,12 @@ import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Annotated, NamedTuple
+from typing import Annotated, NamedTuple
 
 from annotated_types import Ge, Le
 from pydantic import Strict, StringConstraints
+lazy from cryptography.exceptions import InvalidTag
+lazy from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
 from gslb.common.json_documents import JsonObject
 from gslb.common.report_fields import ReportType, Row, UnixMilliseconds
@@ -25,9 +27,6 @@ from gslb.edge.dns.witness_queries import DOCUMENT_ID_BYTES, SUMMARY, WitnessQue
 from gslb.model import OverrideTarget
 from gslb.store.encoding import VALUE_MAX_BYTES, Rejected, ValueKey, decode_value, encode_value
 from gslb.store.signatures import Signer
-
-if TYPE_CHECKING:
-    from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
 # With the longest name, an answer still fits into the 1,232 bytes that resolvers accept over UDP.
 PAGE_BYTES = 700
@@ -113,7 +112,7 @@ class AnswerBuilder:
             content = self._documents.get(query.document, b"")[start : start + PAGE_BYTES]
         padded = len(content).to_bytes(2) + content.ljust(PAGE_BYTES, b"\0")
         nonce = secrets.token_bytes(_NONCE_BYTES)
-        return nonce + _cipher(key).encrypt(nonce, padded, query.nonce)
+        return nonce + ChaCha20Poly1305(key).encrypt(nonce, padded, query.nonce)
 
     def _summary(self, now_ms: int) -> list[object]:
         """Return the fields of a Summary."""
@@ -152,10 +151,10 @@ def _decides_holds(row: Mapping[str, object]) -> bool:
 
 def decrypt(data: bytes, query: WitnessQuery, key: bytes) -> bytes:
     """Return the summary or the page in the answer to a query. Raises Rejected."""
-    from cryptography.exceptions import InvalidTag  # noqa: PLC0415 - see `_cipher`
-
     try:
-        padded = _cipher(key).decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], query.nonce)
+        padded = ChaCha20Poly1305(key).decrypt(
+            data[:_NONCE_BYTES], data[_NONCE_BYTES:], query.nonce
+        )
     except InvalidTag, ValueError:
         raise Rejected("signature") from None
     return padded[2 : 2 + int.from_bytes(padded[:2])]
@@ -183,10 +182,3 @@ def _verify(data: bytes, edge: str, subject: bytes, signer: Signer) -> object:
 
 def _value_key(edge: str, subject: bytes) -> ValueKey:
     return ValueKey(edge, 0, f"witness {subject.hex()}")
-
-
-def _cipher(key: bytes) -> ChaCha20Poly1305:
-    # cryptography takes 17 MB, and not every node needs it.
-    from cryptography.hazmat.primitives.ciphers import aead  # noqa: PLC0415 - see above
-
-    return aead.ChaCha20Poly1305(key)
