@@ -13,10 +13,13 @@ from typing import Any
 
 import re2
 
+from gslb.common.reuse import reused
+
 PATTERN_CHARACTERS_MAX = 512
 # IPv6 addresses with a port need up to 9. With 12 or more, a match can cost ten times as much.
 WILDCARDS_MAX = 10
 MATCHERS_MAX = 1024  # compiled patterns that are kept
+VALID_PATTERNS_MAX = 16_384  # texts that are remembered, so that each is validated only once
 PATTERN_MEMORY_BYTES_MAX = 1 << 20  # one compiled pattern, with its memory while matching
 SET_MEMORY_BYTES_MAX = 16 << 20  # all patterns of one host together
 GLOBS_MAX = 64  # that stand for the combinations of alternatives in a sequence
@@ -61,6 +64,13 @@ def compile_pattern(text: str) -> Any:
         argument = error.args[0] if error.args else b"no reason given"
         reason = argument.decode("latin-1") if isinstance(argument, bytes) else str(argument)
         raise ValueError(f"RE2 rejects the pattern: {reason}") from None
+
+
+@lru_cache(VALID_PATTERNS_MAX)
+def count_groups(text: str) -> int:
+    """Validate a regular expression like `compile_pattern`, and return its number of groups."""
+    groups: int = compile_pattern(text).groups
+    return groups
 
 
 @lru_cache(MATCHERS_MAX)
@@ -151,13 +161,13 @@ class PatternSet:
         ValueError: If a pattern is invalid, or all of them together are too large.
     """
 
-    __slots__ = ("_set",)
+    __slots__ = ("__weakref__", "_set")
 
     def __init__(self, patterns: Sequence[str]) -> None:
         self._set = re2.Set.FullMatchSet(_options(SET_MEMORY_BYTES_MAX))
         for pattern in patterns:
             # This has the better error message. A flag that gslb adds must not make it too long.
-            compile_pattern(pattern.removeprefix("(?i)"))
+            count_groups(pattern.removeprefix("(?i)"))
             self._set.Add(pattern.encode("ascii"))
         try:
             self._set.Compile()
@@ -169,3 +179,6 @@ class PatternSet:
     def matching(self, text: bytes) -> Sequence[int]:
         """Return the indexes of the patterns that match all of ``text``, in any order."""
         return self._set.Match(text) or ()
+
+
+shared_pattern_set: Callable[[tuple[str, ...]], PatternSet] = reused(PatternSet)

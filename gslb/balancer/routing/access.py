@@ -8,7 +8,7 @@ An unknown client matches no `client`, and anybody can become unknown by sending
 that this avoids no guard, it is refused wherever a guarded route with `client` might have applied.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -114,6 +114,12 @@ class AccessControl:
             if by_client
             else None
         )
+
+    def prepare(self) -> Iterator[None]:
+        """See `Router.prepare`."""
+        for possible in self._possible, self._with_logins, self._by_client:
+            if possible is not None:
+                yield from possible.prepare()
 
     def logins(self, route: Route, request: Request) -> list[Auth]:
         """Return the logins that a request needs, each once, beginning with that of its own route.

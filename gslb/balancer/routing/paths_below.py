@@ -61,6 +61,11 @@ class GuardsAbove:
         folded = [replace(one, path=normal_path(folded_path(one.path))) for one in guards]
         self._folded = Router(list(map(below, folded)), guards)
 
+    def prepare(self) -> Iterator[None]:
+        """See `Router.prepare`."""
+        yield from self._router.prepare()
+        yield from self._folded.prepare()
+
     def of(
         self, own: Route | None, request: Request, prefix: str, endings: Iterable[str]
     ) -> Iterator[Route]:

@@ -112,6 +112,13 @@ class PossibleRoutes:
             [replace(outline.route, path="", pattern="") for outline in outlines], outlines
         )
 
+    def prepare(self) -> Iterator[None]:
+        """See `Router.prepare`."""
+        yield from self._folded.prepare()
+        yield from self._outlines.prepare()
+        if self._above is not None:
+            yield from self._above.prepare()
+
     def likely(self, own: Route | None, request: Request) -> list[Route]:
         """Return the routes of the common spellings, beside `own`, the request's route."""
         path = request.path.decode("ascii")
@@ -204,7 +211,7 @@ def _forms(route: Route, is_guarded: bool) -> Iterator[Route]:
         return
 
     path = normal_path(folded_path(route.path))
-    yield replace(route, path=path)
+    yield route if path == route.path else replace(route, path=path)
     if not is_guarded or path.endswith("*"):
         return
     if path.endswith("/") and path != "/":

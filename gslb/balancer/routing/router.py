@@ -5,15 +5,20 @@ paths in dictionaries, with at most one lookup for each distinct prefix length, 
 a set that is matched in one pass. Conditions are tested only for routes whose host and path match.
 Routes that require a value of a header or a parameter, or its beginning, are in dictionaries by
 that value.
+
+A host's dictionaries are built at its first lookup, or ahead of it by `prepare`. Routers share those
+that are equal, so after a reload only the hosts that have changed need new ones.
 """
 
 import sys
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
 from typing import Any, NamedTuple
 
 from gslb.balancer.routing.normal_path import normal_path
-from gslb.common.patterns import PatternSet, compile_pattern, glob_pattern, is_glob
+from gslb.common.patterns import compile_pattern, glob_pattern, is_glob, shared_pattern_set
+from gslb.common.reuse import reused
 from gslb.http.client_address import parse_address
 from gslb.http.request import Request, host_name
 from gslb.model import Condition, NetworkSet, Route
@@ -107,28 +112,34 @@ class _PathIndex:
     with. So a search ends at the longest one.
 
     Args:
-        routes: Each route with its index in the declared order.
-        keys: The key of each route, by its index.
+        routes: For each route, its index in the declared order, its path, its pattern and its key.
 
     Raises:
         ValueError: RE2 doesn't support a pattern.
     """
 
-    __slots__ = ("_exact", "_groups", "_lengths", "_pattern_set", "_patterns", "_prefixes")
+    __slots__ = (
+        "__weakref__",
+        "_exact",
+        "_groups",
+        "_lengths",
+        "_pattern_set",
+        "_patterns",
+        "_prefixes",
+    )
 
-    def __init__(self, routes: Iterable[tuple[int, Route]], keys: Sequence[_Key | None]) -> None:
+    def __init__(self, routes: Iterable[tuple[int, str, str, _Key | None]]) -> None:
         exact: dict[str, _SamePath] = {}
         prefixes: dict[str, _SamePath] = {}
         patterns: dict[str, _SamePath] = {}
-        for index, route in routes:
-            path = route.path
-            if route.pattern or is_glob(path):
-                table, path = patterns, route.pattern or glob_pattern(path)
+        for index, path, pattern, key in routes:
+            if pattern or is_glob(path):
+                table, text = patterns, pattern or glob_pattern(path)
             elif path.endswith("*") or not path:
-                table, path = prefixes, path[:-1]
+                table, text = prefixes, path[:-1]
             else:
-                table = exact
-            table.setdefault(path, _SamePath(index)).add(index, keys[index])
+                table, text = exact, path
+            table.setdefault(text, _SamePath(index)).add(index, key)
         self._groups = *exact.values(), *prefixes.values(), *patterns.values()
         self._lengths = sorted(set(map(len, prefixes)), reverse=True)
 
@@ -139,7 +150,7 @@ class _PathIndex:
         self._exact = {path: _Matches(same, *above(path)) for path, same in exact.items()}
         self._prefixes = {prefix: _Matches(*above(prefix)) for prefix in prefixes}
         self._patterns = list(patterns.values())  # by index in the set
-        self._pattern_set = PatternSet(tuple(patterns)) if patterns else None
+        self._pattern_set = shared_pattern_set(tuple(patterns)) if patterns else None
 
     def matching(self, path: str) -> _Matches:
         """Return the routes that match `path`."""
@@ -161,68 +172,109 @@ class _PathIndex:
             yield from same.every()
 
 
-class Router[T]:
-    """The compiled routes of a region's balancer. It is immutable, and each Plan has its own.
+_path_index = reused(_PathIndex)
+
+
+class HostTable:
+    """Finds routes by their hosts alone.
 
     Args:
-        routes: The routes. A host in `Route.hosts` is a name, `*.name`, or `name:port` to match
-            only that port.
-        values: The value that `find` returns for each route.
+        hosts: The hosts of each route. Each is a name, `*.name`, or `name:port` to match only that
+            port. A route without any matches all hosts.
 
-    Raises:
-        ValueError: RE2 doesn't support a pattern.
+    Attributes:
+        indexes: For each of these in lower case, its routes in order. None stands for any host.
+    """
+
+    __slots__ = ("_has_wildcards", "indexes")
+
+    def __init__(self, hosts: Iterable[Sequence[str]]) -> None:
+        self.indexes: dict[str | None, list[int]] = {}
+        end = 0
+        for names, routes in groupby(hosts):
+            start, end = end, end + len(list(routes))
+            for name in names or (None,):
+                self.indexes.setdefault(name and name.lower(), []).extend(range(start, end))
+        self._has_wildcards = any(name and name.startswith("*.") for name in self.indexes)
+
+    def forms_of(self, host: str) -> Iterator[str | None]:
+        """Yield the keys of `indexes` that match the host of a request."""
+        if None in self.indexes:
+            yield None
+        authority = host.lower()
+        name = host_name(authority)
+        if name in self.indexes:
+            yield name
+        if authority != name and authority in self.indexes:
+            yield authority
+        parent = name if self._has_wildcards else ""
+        while "." in parent:
+            parent = parent[parent.index(".") + 1 :]
+            if f"*.{parent}" in self.indexes:
+                yield f"*.{parent}"
+
+    def matching(self, host: str) -> list[int]:
+        """Return the indexes of the routes that match a host, in order."""
+        return sorted({index for form in self.forms_of(host) for index in self.indexes[form]})
+
+
+class Router[T]:
+    """The compiled routes of a region's balancer. Each Plan has its own.
+
+    Args:
+        routes: The routes. For their hosts, see `HostTable`.
+        values: The value that `find` returns for each route, by its index.
     """
 
     __slots__ = (
-        "_any_host",
         "_by_host",
         "_catch_all",
         "_conditions",
-        "_has_wildcards",
         "_hosts",
+        "_keys",
+        "_paths",
+        "_routes",
         "_values",
     )
 
-    def __init__(self, routes: Sequence[Route], values: Sequence[T]) -> None:
+    def __init__(self, routes: Sequence[Route], values: Sequence[T] | Mapping[int, T]) -> None:
+        self._routes = routes
         self._values = values
-        self._conditions = tuple(
-            _compile_conditions(route) if route.conditional else None for route in routes
-        )
-        keys = _choose_keys(routes)
-        hosts: dict[str, list[tuple[int, Route]]] = {}
-        for index, route in enumerate(routes):
-            for host in route.hosts:
-                hosts.setdefault(host.lower(), []).append((index, route))
-        self._hosts = {host: _PathIndex(listed, keys) for host, listed in hosts.items()}
-        self._has_wildcards = any(host.startswith("*.") for host in hosts)
-        hostless = [(index, route) for index, route in enumerate(routes) if not route.hosts]
-        self._any_host = _PathIndex(hostless, keys) if hostless else None
+        self._keys = _choose_keys(routes)
+        self._hosts = HostTable([route.hosts for route in routes])
+        self._paths: dict[str | None, _PathIndex] = {}  # by the keys of the HostTable
+        self._conditions: dict[int, Test] = {}  # of the routes in `_paths`
         self._by_host: dict[str, tuple[_PathIndex, ...]] = {}
         # Many balancers have one route for everything, which needs no search.
         self._catch_all = values[0] if routes and _matches_any_target(routes[0]) else None
 
+    def prepare(self) -> Iterator[None]:
+        """Index the paths of all hosts, and yield after each.
+
+        Raises:
+            ValueError: RE2 doesn't support a pattern. Validation rejects such routes earlier.
+        """
+        for form in self._hosts.indexes:
+            self._paths_of(form)
+            yield
+
+    def _paths_of(self, form: str | None) -> _PathIndex:
+        if form not in self._paths:
+            rows = []
+            for index in self._hosts.indexes[form]:
+                route = self._routes[index]
+                rows.append((index, route.path, route.pattern, self._keys.get(index)))
+                if route.conditional and index not in self._conditions:
+                    self._conditions[index] = _compile_conditions(route)
+            self._paths[form] = _path_index(tuple(rows))
+        return self._paths[form]
+
     def _indexes_for(self, host: str) -> tuple[_PathIndex, ...]:
-        if host not in self._by_host:
+        if (indexes := self._by_host.get(host)) is None:
             if len(self._by_host) >= HOSTS_MAX:
                 self._by_host.clear()
-            self._by_host[host] = tuple(self._match_host(host))
-        return self._by_host[host]
-
-    def _match_host(self, host: str) -> Iterator[_PathIndex]:
-        """Yield the routes for any host, and those for each form of this host's name."""
-        if self._any_host is not None:
-            yield self._any_host
-        authority = host.lower()
-        name = host_name(authority)
-        if name in self._hosts:
-            yield self._hosts[name]
-        if authority != name and authority in self._hosts:
-            yield self._hosts[authority]
-        parent = name if self._has_wildcards else ""
-        while "." in parent:
-            parent = parent[parent.index(".") + 1 :]
-            if f"*.{parent}" in self._hosts:
-                yield self._hosts[f"*.{parent}"]
+            indexes = self._by_host[host] = tuple(map(self._paths_of, self._hosts.forms_of(host)))
+        return indexes
 
     def find(self, host: str, path: str) -> T | None:
         """Return the value of the first route whose host and path match, or None.
@@ -237,12 +289,12 @@ class Router[T]:
             return self._catch_all
         if "%" in path or "//" in path or "/." in path:
             path = normal_path(path)
-        best = len(self._values)
+        best = count = len(self._routes)
         for paths in self._by_host.get(host) or self._indexes_for(host):
             first = paths.matching(path).first
             if first < best:  # noqa: PLR1730 - min() is slower
                 best = first
-        return self._values[best] if best < len(self._values) else None
+        return self._values[best] if best < count else None
 
     def choose(self, request: Request, host: str = "") -> T | None:
         """Return the value of the first route that matches, including its conditions, or None.
@@ -260,7 +312,7 @@ class Router[T]:
             for same in paths.matching(path).groups:
                 candidates.update(same.candidates(fields))
         for index in sorted(candidates):
-            conditions = self._conditions[index]
+            conditions = self._conditions.get(index)
             if conditions is None or conditions(fields):
                 yield self._values[index]
 
@@ -270,15 +322,20 @@ class Router[T]:
 
 
 class RoutesByHost:
-    """Tells which routes the requests for a host can get, whatever their paths are."""
+    """Tells which routes the requests for a host can get, whatever their paths are.
 
-    def __init__(self, routes: Sequence[Route]) -> None:
+    Args:
+        routes: The routes.
+        hosts: The hosts of each, if they are not those in `Route.hosts`.
+    """
+
+    def __init__(self, routes: Sequence[Route], hosts: Sequence[Sequence[str]] = ()) -> None:
         self._routes = routes
-        self._router = Router([Route(hosts=route.hosts) for route in routes], range(len(routes)))
+        self._hosts = HostTable(hosts or [route.hosts for route in routes])
 
     def reachable(self, host: str) -> Iterator[int]:
         """Yield the indexes of these routes in order, until one takes all requests."""
-        for index in sorted(self._router.of_host(host)):
+        for index in self._hosts.matching(host):
             yield index
             if self._routes[index].takes_any:
                 return
@@ -288,10 +345,10 @@ def _matches_any_target(route: Route) -> bool:
     return route.path in ("", "*") and not (route.hosts or route.pattern)
 
 
-def _choose_keys(routes: Sequence[Route]) -> list[_Key | None]:
-    """Return the key of each route: of its possible ones, that which the fewest others have."""
-    possible = [
-        [
+def _choose_keys(routes: Sequence[Route]) -> dict[int, _Key]:
+    """Return the keys of routes by index: of the possible ones, that which the fewest others have."""
+    possible = {
+        index: [
             _Key(
                 _field(one),
                 len(one.text) if one.kind == "prefix" else None,
@@ -300,10 +357,11 @@ def _choose_keys(routes: Sequence[Route]) -> list[_Key | None]:
             for one in route.conditions
             if one.kind in ("exact", "prefix")
         ]
-        for route in routes
-    ]
-    uses = Counter(key for keys in possible for key in keys)
-    return [min(keys, key=uses.__getitem__, default=None) for keys in possible]
+        for index, route in enumerate(routes)
+        if route.conditions
+    }
+    uses = Counter(key for keys in possible.values() for key in keys)
+    return {index: min(keys, key=uses.__getitem__) for index, keys in possible.items() if keys}
 
 
 def _field(condition: Condition) -> _Field:
