@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from gslb.balancer.passive_health import PassiveHealth
-from gslb.balancer.routing.pool_services import PoolServices
+from gslb.balancer.routing.pool_services import PoolServices, distinct_routes
 from gslb.balancer.routing.split import is_depleted, may_leave_split
 from gslb.balancer.self_report import usable_counts
 from gslb.health.passive.outage import OutageDetector
@@ -38,7 +38,7 @@ def depleted_splits(plan: Plan, status: Status) -> Iterator[DepletedSplit]:
     balancer = plan.balancer
     assert balancer is not None
     rule = balancer.region_failover
-    if not any(isinstance(one.action, Split) for one in balancer.routes):
+    if not any(isinstance(one.action, Split) for one in distinct_routes(balancer)):
         return
     empty = {pool for pool, count in usable_counts(balancer, status).items() if not count}
     for route, names in zip(balancer.routes, PoolServices.of(plan).by_route, strict=True):

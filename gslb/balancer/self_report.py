@@ -5,6 +5,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from gslb.balancer.availability import by_pool, eligible, out_of_use, without
+from gslb.balancer.routing.pool_services import distinct_routes
 from gslb.health.regions.region_reports import (
     HAS_SERVERS,
     HEALTHY,
@@ -104,11 +105,11 @@ def spare_pools(balancer: Balancer, status: Status) -> set[str]:
     usable = usable_counts(balancer, status)
     needed = {
         pool
-        for route in balancer.routes
+        for route in distinct_routes(balancer)
         for pool in route.pools
         if not any(usable.get(other) for other in route.pools if other != pool)
     }
-    needed.update(balancer.tcp_pools, (route.access.pool for route in balancer.routes))
+    needed.update(balancer.tcp_pools, (route.access.pool for route in distinct_routes(balancer)))
     return usable.keys() - needed
 
 
@@ -116,16 +117,20 @@ def idle_pools(balancer: Balancer | None) -> set[str]:
     """Return the pools that the configuration uses only with the weight 0, such as a blue one."""
     if balancer is None:
         return set()
-    splits = (route.action for route in balancer.routes if isinstance(route.action, Split))
-    used = {pool for route in balancer.routes for pool in route.used_pools}
-    used.update(balancer.tcp_pools, (one.mirror.pool for one in balancer.routes if one.mirror))
+    splits = (
+        route.action for route in distinct_routes(balancer) if isinstance(route.action, Split)
+    )
+    used = {pool for route in distinct_routes(balancer) for pool in route.used_pools}
+    used.update(
+        balancer.tcp_pools, (one.mirror.pool for one in distinct_routes(balancer) if one.mirror)
+    )
     return {pool for split in splits for pool in split.unweighted} - used
 
 
 def is_bypassed(pool: str, balancer: Balancer, status: Status) -> bool:
     """Whether nothing leads to a pool, or it has no servers and other pools take its requests."""
     if pool not in balancer.tcp_pools and not any(
-        pool in one.used_pools for one in balancer.routes
+        pool in one.used_pools for one in distinct_routes(balancer)
     ):
         return True
     return usable_counts(balancer, status).get(pool) == 0 and pool in spare_pools(balancer, status)
@@ -135,8 +140,10 @@ def _can_serve(balancer: Balancer, usable: Mapping[str, int]) -> bool:
     """Whether the region can serve, given the number of usable servers of each counted pool."""
     if balancer.tcp_pools and not routed_pools(balancer):
         return any(usable.values()) or not usable  # it is empty if one of them has a role
-    routes = [route for route in balancer.routes if route.takes_any and route.pools] or [
-        Route(pool, access=route.access) for route in balancer.routes for pool in route.pools
+    routes = [route for route in distinct_routes(balancer) if route.takes_any and route.pools] or [
+        Route(pool, access=route.access)
+        for route in distinct_routes(balancer)
+        for pool in route.pools
     ]
     counted = [route for route in routes if all(name in usable for name in route.pools)]
     if not counted:
@@ -150,7 +157,7 @@ def _can_serve(balancer: Balancer, usable: Mapping[str, int]) -> bool:
 
 def routed_pools(balancer: Balancer) -> list[Pool]:
     """Return the pools that at least one route to servers uses, each once."""
-    routes = (route for route in balancer.routes if route.pools)
+    routes = (route for route in distinct_routes(balancer) if route.pools)
     names = dict.fromkeys(name for route in routes for name in route.used_pools)
     return [balancer.pools[name] for name in names]
 

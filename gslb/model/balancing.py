@@ -771,7 +771,7 @@ class ServiceNames:
         return name in self.by_host.get(pattern, ())
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, weakref_slot=True)
 class Balancer:
     """The balancer of a region node.
 

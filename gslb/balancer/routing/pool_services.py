@@ -1,18 +1,15 @@
 """Maps a region's pools to the services that they serve, by the hosts of the routes and `tcp_pool`."""
 
-import weakref
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import replace
+from collections.abc import Hashable, Iterable, Iterator, Mapping
 from ipaddress import ip_address
 
 from gslb.balancer.routing.router import RoutesByHost
+from gslb.common.reuse import once_per_object
 from gslb.http.request import host_name
-from gslb.model import Listener, Plan, Region, Route
+from gslb.model import Balancer, Listener, Plan, Region, Route, Split
 from gslb.model.listeners import UNIX
 from gslb.model.regions import is_private
 from gslb.model.units import split_host_port
-
-_by_plan_id: dict[int, PoolServices] = {}  # a Plan isn't hashable
 
 
 class PoolServices:
@@ -36,19 +33,32 @@ class PoolServices:
         self.by_route = _services_by_route(plan, over_http)
         self.by_pool = _services_by_pool(plan, self.by_route, self.local)
 
-    @classmethod
-    def of(cls, plan: Plan) -> PoolServices:
+    @staticmethod
+    @once_per_object
+    def of(plan: Plan) -> PoolServices:
         """Return the instance of a Plan. It is built on first use, and freed with the Plan."""
-        key = id(plan)
-        if key not in _by_plan_id:
-            _by_plan_id[key] = cls(plan)
-            weakref.finalize(plan, _by_plan_id.pop, key)
-        return _by_plan_id[key]
+        return PoolServices(plan)
 
     def only_service(self, pool: str) -> str:
         """Return the service of a pool; "" if several share it, or none is known."""
         services = self.by_pool.get(pool, ())
         return next(iter(services)) if len(services) == 1 else ""
+
+
+@once_per_object
+def distinct_routes(balancer: Balancer) -> tuple[Route, ...]:
+    """Return the routes that use pools, in order, but only the first of those that use them alike.
+
+    These agree in their pools, weights, mirror pool, sign-on pool and `takes_any`. Control asks
+    several times a second which pools are needed, and thousands of routes have only a few answers.
+    """
+    routes: dict[Hashable, Route] = {}
+    for route in balancer.routes:
+        split = route.action if isinstance(route.action, Split) else None
+        key = route.pools, route.destinations, split, route.access.pool, route.takes_any
+        if route.destinations or route.access.pool:
+            routes.setdefault(key, route)
+    return tuple(routes.values())
 
 
 def service_of_host(plan: Plan, host: str) -> str:
@@ -82,7 +92,7 @@ def internal_pools(plan: Plan) -> set[str]:
     """
     balancer = plan.balancer
     assert balancer is not None
-    routed = {pool for route in balancer.routes for pool in route.used_pools}
+    routed = {pool for route in distinct_routes(balancer) for pool in route.used_pools}
     if not (routed and balancer.tcp_pools):
         return set()
     reachable = {
@@ -115,15 +125,17 @@ def _services_by_route(plan: Plan, local: frozenset[str]) -> list[set[str]]:
         **{alias: name for alias, name in plan.aliases.items() if name in local},
     }
     routes = plan.balancer.routes
-    by_route = [
-        {plan.service_of(host) for host in _hosts(route) if not host.startswith("*")}
-        for route in routes
-    ]
-    by_host = RoutesByHost([replace(route, hosts=tuple(_hosts(route))) for route in routes])
+    names = {hosts: _names(hosts) for hosts in {route.hosts for route in routes}}
+    named = {
+        hosts: {plan.service_of(name) for name in own if not name.startswith("*")} - {""}
+        for hosts, own in names.items()
+    }
+    by_route = [named[route.hosts].copy() for route in routes]
+    by_host = RoutesByHost(routes, [names[route.hosts] for route in routes])
     for name, service in service_by_name.items():
         for index in by_host.reachable(name):
             by_route[index].add(service)
-    return [services - {""} for services in by_route]
+    return by_route
 
 
 def _services_by_pool(
@@ -143,6 +155,6 @@ def _services_by_pool(
     return {pool: frozenset(services) for pool, services in by_pool.items()}
 
 
-def _hosts(route: Route) -> list[str]:
+def _names(hosts: Iterable[str]) -> list[str]:
     """Return the hosts of a route, without their ports."""
-    return [host_name(host.lower()) for host in route.hosts]
+    return [host_name(host.lower()) for host in hosts]

@@ -20,6 +20,7 @@ from gslb.model import (
     State,
     Status,
 )
+from tests.support.measuring.counted_work import ExecutedLines
 
 
 def pool(name: str, *weights: int) -> Pool:
@@ -146,3 +147,15 @@ def test_a_route_needs_its_sign_on_pool(routes, down_pool, state):
     assert json.loads(self_report(balancer, status))["state"] == state
     assert "sso" not in spare_pools(balancer, status)
     assert not is_bypassed("sso", balancer, status)
+
+
+def test_the_work_for_a_report_does_not_grow_with_routes_to_the_same_pools():
+    def lines_for(count):
+        routes = tuple(Route("web", (f"{number}.test",)) for number in range(count))
+        balancer = Balancer("eu", routes, {"web": pool("web", 1)})
+        first = self_report(balancer, Status())
+        with ExecutedLines() as lines:
+            assert self_report(balancer, Status()) == first
+        return lines.count
+
+    assert lines_for(1000) == lines_for(1)
