@@ -510,7 +510,10 @@ class RegionMonitor(Component):
         `served_last` has the entries for services with a manual failback, which take precedence.
         """
         current = self.find_last_resort(status, now) | dict(served_last)
-        services = {name for name, service in plan.services.items() if not service.home}
+        names = current.keys() | self._logged_down
+        services = {
+            name for name in names if name in plan.services and not plan.services[name].home
+        }
         for name in services & (current.keys() - self._logged_down):
             self._logged_down.add(name)
             text = f"no region of {name} is up: clients get the regions of last resort"

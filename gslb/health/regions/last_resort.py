@@ -19,6 +19,7 @@ answering.
 
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from operator import attrgetter
 
 from gslb.health.regions.region_view import RegionHealth, RegionObservation
 from gslb.model import RegionStatus, Service, State, Status, WhenAllDown
@@ -32,6 +33,7 @@ SILENT_S = 10.0
 
 # For each service, the regions inside each fence by their key.
 Fences = Mapping[str, Mapping[str, frozenset[str]]]
+_name_of = attrgetter("name")
 
 
 def last_resort(
@@ -47,8 +49,20 @@ def last_resort(
     """
     # The last known states of an isolated node expire, unless an override has set them.
     expired = health.isolated and now - health.uptimes.seen_at >= health.options.grace_period_s
+    fences = fences or {}
+    # This runs four times a second, so first leave out the services with a region that all can use.
+    unusable = {
+        key.rpartition("@")[2]
+        for key, region in (*status.regions.items(), *status.services.items())
+        if not _is_usable(region, expired=expired)
+    }
+    at_risk = [
+        service
+        for service in (services if unusable else ())
+        if fences.get(service.name) or unusable.issuperset(map(_name_of, service.regions))
+    ]
     chosen = {}
-    for service, key, regions in _failover_groups(services, fences or {}):
+    for service, key, regions in _failover_groups(at_risk, fences):
         if any(_is_usable(status.of(service.name, name), expired=expired) for name in regions):
             continue
         forced = {name: one.forced for name in regions if (one := status.of(service.name, name))}
