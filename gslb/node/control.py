@@ -26,7 +26,7 @@ from gslb.runtime.coalesced_call import CoalescedCall
 from gslb.runtime.context import NodeContext
 from gslb.runtime.event_loop import EventLoop
 from gslb.runtime.link import watch_channel
-from gslb.runtime.messages import NewPlan
+from gslb.runtime.plan_encoding import encode_plan
 from gslb.runtime.process_usage import watch_descriptors
 from gslb.runtime.publisher import Publisher
 from gslb.runtime.shared_memory import PROBER
@@ -160,7 +160,7 @@ class Control:
                 component.configure(plans.plan)  # a component may replace the Plan meanwhile
         self.evaluator.announce_new_servers()
         self.evaluator.announce_new_addresses()
-        self.publisher.renew(NewPlan(plans.plan))
+        self.publisher.renew(encode_plan(plans.plan))
         self.evaluator.evaluate()
 
 

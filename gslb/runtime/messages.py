@@ -4,7 +4,7 @@ Control sends whole Plans, and the Status as numbered changes. A worker that mis
 requests a full copy. link.py encodes the messages.
 """
 
-from collections.abc import Mapping
+from collections.abc import Buffer, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, fields, replace
 from typing import Any
@@ -23,7 +23,7 @@ from gslb.health.load_report import LoadReport
 from gslb.health.passive.samples import RequestSample
 from gslb.health.probing.probes import ProbeTarget
 from gslb.http.tls.material import TlsSecrets
-from gslb.model import Plan, ServerKey, SharedBytes, Status
+from gslb.model import ServerKey, SharedBytes, Status
 from gslb.model.dnssec import StaticSignatures
 from gslb.model.passwords import Users
 from gslb.model.pauses import PauseCounts
@@ -40,9 +40,11 @@ class Message:
 
 @dataclass(frozen=True, slots=True)
 class NewPlan(Message):
-    """A new Plan."""
+    """A new Plan, as plan_encoding.py writes and reads it."""
 
-    plan: Plan
+    generation: int
+    content: bytes
+    buffers: tuple[Buffer, ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,6 +21,7 @@ from gslb.balancer.proxy.exchange import HttpExchange, Refusal, Step, Verdict, W
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.routing.guard_filter import GuardFilter
 from gslb.balancer.routing.possible_routes import PossibleRoutes
+from gslb.balancer.routing.prepared import limited_routes
 from gslb.common.metrics import LIMITED
 from gslb.common.telemetry import MICROSECONDS, Cells, Counters
 from gslb.http.own_responses import RETRY_AFTER_S
@@ -157,8 +158,8 @@ class Limiter:
         self._bind_metrics(counters)
 
         limited = [route for route in balancer.routes if route.limits]
-        if limited:
-            self._possible = PossibleRoutes(balancer.routes, lambda route: bool(route.limits))
+        if possible := limited_routes(balancer):
+            self._possible = possible
             self._filter = GuardFilter(balancer.routes, lambda route: bool(route.limits))
         self._route_steps = {
             id(route): {

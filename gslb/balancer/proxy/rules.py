@@ -42,6 +42,7 @@ from gslb.balancer.routing.location import (
     remove_server_origin,
     translate_service_name,
 )
+from gslb.balancer.routing.prepared import access_control
 from gslb.balancer.routing.request_access import RequestAccess
 from gslb.balancer.routing.request_limits import RequestLimits, request_limits
 from gslb.balancer.routing.rewrite import (
@@ -53,6 +54,7 @@ from gslb.balancer.routing.rewrite import (
 from gslb.balancer.routing.router import Router
 from gslb.balancer.routing.split import TrafficSplitter, is_depleted
 from gslb.balancer.sessions.stickiness import CookieStickiness, RemoteSession
+from gslb.common.reuse import OnDemand
 from gslb.errors import HttpError
 from gslb.http.client_address import client_key
 from gslb.http.compression import Compression, coded_head, not_modified_head
@@ -133,18 +135,18 @@ class Rules:
             if not unix_path(address)
         }
         self.own_edits = own_response_edits(balancer.response_fields)
-        has_access_rules = balancer.access or any(route.is_restricted for route in balancer.routes)
-        self._access = RequestAccess(balancer, secrets) if has_access_rules else None
+        self._access = access_control(balancer, tuple(secrets))
         self.logins.configure(balancer, pools, self._access, self.own_edits)
 
         services = balancer.region_failover.of_route
-        routes = [
-            self._compile(route, services.get(index, ""))
-            for index, route in enumerate(balancer.routes)
-        ]
+        # The steps refer to this Plan's pools and limits, so no other Plan can reuse them. Each route
+        # gets them with its first request, since all requests would wait for thousands of routes.
+        routes = OnDemand[int, CompiledRoute](
+            lambda index: self._compile(balancer.routes[index], services.get(index, ""))
+        )
         self._router = Router(balancer.routes, routes)
         self._choose: Callable[[HttpExchange], CompiledRoute | None] = self._router.choose
-        if any(route.cors for route in routes):
+        if any(route.cors for route in balancer.routes):
             self._choose = partial(choose_for_cors, self._router)
         self._failover.routes_compiled(self._router)
         foreign = self._foreign_route(balancer, secrets)

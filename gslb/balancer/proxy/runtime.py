@@ -84,7 +84,7 @@ class Runtime(HttpServer):
         self.default_host = region.authority.encode() if region is not None else b"localhost"
         self.upgrades = frozenset(token.encode() for token in balancer.upgrades)
         self._trusted_networks = parse_networks(balancer.trusted_proxies)
-        route_hosts = (host_name(host) for route in balancer.routes for host in route.hosts)
+        route_hosts = map(host_name, {host for route in balancer.routes for host in route.hosts})
         self._configured_hosts = {*plan.services, *plan.aliases, *route_hosts}
         self.parser = request_parser(balancer.buffers.head_bytes, balancer.real_ip_header)
         self.limit_log.configure(counters, at_edge=not balancer.region)

@@ -5,9 +5,9 @@ worker without a Plan and a Status must not answer.
 """
 
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Generator, Mapping
 
-from gslb.model import World
+from gslb.model import Plan, World
 from gslb.runtime.messages import Message
 
 Send = Callable[[Message], bool]  # sends to control; returns False without a link
@@ -20,6 +20,10 @@ class DataPlane:
     it needs. To shut down, the Worker calls `drain`, waits until `active` is 0 or the time is up,
     and then calls `close`.
     """
+
+    def prepare(self, plan: Plan) -> Generator[None]:
+        """Do slow work for the Plan of the next `swap`, and yield often. Clients see no change."""
+        yield from ()
 
     async def swap(self, world: World) -> None:
         """Use `world` from now on. The first call starts reading from the sockets."""

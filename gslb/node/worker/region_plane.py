@@ -4,13 +4,14 @@ import asyncio
 import contextlib
 import os
 import time
-from collections.abc import Mapping
+from collections.abc import Generator, Mapping
 from functools import partial
 
 from gslb.balancer.proxy.proxy import Proxy
 from gslb.balancer.proxy.regions.local_service import closed_tcp_pools, must_all_clients_leave
 from gslb.balancer.proxy.reports.channel import ControlChannel
 from gslb.balancer.proxy.tcp.forwarder import Forwarder
+from gslb.balancer.routing.prepared import prepare_routes
 from gslb.common.socket_watch import SocketWatch
 from gslb.common.telemetry import Counters
 from gslb.http.tls.material import TlsSecrets
@@ -62,6 +63,9 @@ class RegionPlane(DataPlane):
         self._users: Mapping[str, Users] = {}
         # By pool, the sessions that arrived before the first Plan.
         self._early_sessions: dict[str, tuple[tuple[bytes, str], ...]] = {}
+
+    def prepare(self, plan: Plan) -> Generator[None]:
+        return prepare_routes(plan)
 
     async def swap(self, world: World) -> None:
         if self._proxy is None:

@@ -27,6 +27,7 @@ from gslb.model.dnssec import StaticSignatures
 from gslb.node.worker.client_limits import raise_descriptor_limit
 from gslb.node.worker.data_plane import DataPlane, Send
 from gslb.node.worker.status_follower import StatusFollower
+from gslb.node.worker.steps import in_steps
 from gslb.runtime.context import NodeContext
 from gslb.runtime.link import Link, report_failures, request_link, unpack, watch_channel
 from gslb.runtime.messages import (
@@ -41,6 +42,7 @@ from gslb.runtime.messages import (
     apply,
 )
 from gslb.runtime.old_worker_table import BEATS, CONNECTIONS, ENDS_MS, OldWorkerTable
+from gslb.runtime.plan_encoding import decode_plan
 from gslb.runtime.process_usage import watch_descriptors
 from gslb.runtime.sealed_memory import SealedMemory
 from gslb.runtime.shared_memory import (
@@ -241,9 +243,11 @@ class Worker:
         state = self._state
         if isinstance(message, NewPlan):
             # An older Plan never replaces a newer one.
-            if state.plan is not None and message.plan.generation <= state.plan.generation:
+            if state.plan is not None and message.generation <= state.plan.generation:
                 return
-            new_state = replace(state, plan=message.plan)
+            plan = await in_steps(decode_plan(message))
+            await in_steps(self.plane.prepare(plan))
+            new_state = replace(state, plan=plan)
         elif isinstance(message, NewSignatures):
             new_state = replace(state, signatures=message.signatures)
         elif isinstance(message, FullStatus):

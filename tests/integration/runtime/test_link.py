@@ -21,6 +21,7 @@ from gslb.runtime.messages import (
     Sessions,
     StatusChange,
 )
+from gslb.runtime.plan_encoding import encode_plan
 from gslb.runtime.publisher import Publisher
 from gslb.runtime.sealed_memory import SealedMemory
 from tests.support.clocks.async_wait import until
@@ -55,7 +56,7 @@ async def joined(spread):
 
 
 async def test_a_worker_is_sent_everything_and_then_changes_in_order(spread):
-    spread.renew(NewPlan(plan()))
+    spread.renew(encode_plan(plan()))
     worker, received = await joined(spread)
     spread.publish(Status(1))
     await until(lambda: len(received) == 2)
@@ -69,7 +70,7 @@ async def test_a_worker_is_sent_everything_and_then_changes_in_order(spread):
 
 
 async def test_nothing_goes_out_before_the_first_status(spread):
-    spread.renew(NewPlan(plan()))
+    spread.renew(encode_plan(plan()))
     _, received = await joined(spread)
     await asyncio.sleep(0.05)
     assert received == []
@@ -78,13 +79,13 @@ async def test_nothing_goes_out_before_the_first_status(spread):
 
 
 async def test_a_worker_that_has_missed_a_message_is_sent_everything_again(spread):
-    spread.renew(NewPlan(plan()))
+    spread.renew(encode_plan(plan()))
     spread.publish(Status(1))
     worker, received = await joined(spread)
     await until(lambda: len(received) == 2)
     worker.send(Hello())
     await until(lambda: len(received) == 4)
-    assert received[2:] == [FullStatus(1, Status(1)), NewPlan(plan())]
+    assert received[2:] == [FullStatus(1, Status(1)), encode_plan(plan())]
 
 
 async def greeted(spread):
@@ -98,7 +99,7 @@ async def greeted(spread):
 
 async def test_a_worker_that_does_not_read_gets_what_it_missed_later(spread, monkeypatch):
     monkeypatch.setattr(link_module, "WAITING_MAX_BYTES", 1000)
-    spread.renew(NewPlan(plan()))
+    spread.renew(encode_plan(plan()))
     spread.publish(Status(1))
     theirs = await greeted(spread)
     servers = {f"pool/{n}": State.DOWN for n in range(500)}
@@ -117,7 +118,7 @@ async def test_a_worker_that_does_not_read_gets_what_it_missed_later(spread, mon
 
 
 async def test_a_status_never_waits_behind_large_messages_and_nothing_is_sent_twice(spread):
-    spread.renew(NewPlan(replace(plan(), counters={str(n): bytes(100) for n in range(50_000)})))
+    spread.renew(encode_plan(replace(plan(), counters={str(n): bytes(100) for n in range(50_000)})))
     spread.renew(NewTables("stamp", SharedBytes(bytes(50 << 20))))
     spread.publish(Status(1))
     theirs = await greeted(spread)
@@ -211,7 +212,7 @@ async def test_the_supervisor_keeps_what_a_new_worker_needs(spread):
     ours.setblocking(False)
     with ours, supervisor:
         spread.keep_in(ours)
-        spread.renew(NewPlan(plan()))
+        spread.renew(encode_plan(plan()))
         spread.publish(Status(1))
         spread.publish(Status(2))
         kept = {}
@@ -219,7 +220,7 @@ async def test_the_supervisor_keeps_what_a_new_worker_needs(spread):
             kind, files, _, _ = socket.recv_fds(supervisor, 64, 1)
             kept[kind] = unpack(SealedMemory(files[0]))
         assert kept == {
-            b"NewPlan": NewPlan(plan()),
+            b"NewPlan": encode_plan(plan()),
             b"FullStatus": FullStatus(2, Status(2)),
         }
 
@@ -228,7 +229,7 @@ async def test_without_memory_publishing_is_tried_again(spread, monkeypatch):
     _, received = await joined(spread)
     with monkeypatch.context() as patch:
         patch.setattr(linux, "memfd_create", lambda *_: os.open("/none", os.O_RDONLY))
-        spread.renew(NewPlan(plan()))
+        spread.renew(encode_plan(plan()))
         spread.publish(Status(1))
         await until(lambda: len(received) == 1)
     spread.settle()
@@ -237,7 +238,7 @@ async def test_without_memory_publishing_is_tried_again(spread, monkeypatch):
 
 
 async def test_a_new_worker_is_not_sent_the_files_that_it_has(spread):
-    spread.renew(NewPlan(plan()))
+    spread.renew(encode_plan(plan()))
     spread.publish(Status(1))
     has = frozenset({spread._bulk[NewPlan].file.number})
     spread.renew(NewTables("stamp", SharedBytes(b"")))

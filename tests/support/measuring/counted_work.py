@@ -2,7 +2,7 @@
 
 import asyncio
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 
 
 class ExecutedLines:
@@ -39,3 +39,15 @@ async def lines_of_longest_turn(begin: Callable[[], object]) -> int:
             lines.count = 0
             await asyncio.sleep(0)
     return longest
+
+
+def lines_of_steps(work: Generator, prefixes=("gslb.",)) -> tuple[list[int], object]:
+    """Runs a generator, and returns the lines of each of its steps, and its result."""
+    counts = []
+    while True:
+        try:
+            with ExecutedLines(prefixes) as lines:
+                next(work)
+        except StopIteration as end:
+            return [*counts, lines.count], end.value
+        counts.append(lines.count)

@@ -13,7 +13,8 @@ from gslb.node.worker import worker as worker_module
 from gslb.node.worker.data_plane import DataPlane
 from gslb.node.worker.worker import Worker
 from gslb.runtime.link import Link, report_failures
-from gslb.runtime.messages import FailedTasks, FullStatus, Hello, NewPlan, StatusChange
+from gslb.runtime.messages import FailedTasks, FullStatus, Hello, StatusChange
+from gslb.runtime.plan_encoding import encode_plan
 from gslb.runtime.shared_memory import DNS, PLAN_GENERATION, READY, STATUS_NUMBER, Scoreboard
 from tests.support.clocks.async_wait import until
 
@@ -42,7 +43,7 @@ class Plane(DataPlane):
 
 
 def plan(generation, cluster="example"):
-    return NewPlan(Plan(cluster, generation, {}, {}, {}))
+    return encode_plan(Plan(cluster, generation, {}, {}, {}))
 
 
 @pytest.fixture
