@@ -9,6 +9,7 @@ result, the generation numbers of Plans never go back, and metrics keep their sl
 
 import asyncio
 import logging
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -41,7 +42,7 @@ from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.link import unpack
 from gslb.runtime.publisher import Publisher
-from gslb.runtime.shared_memory import PLAN_GENERATION
+from gslb.runtime.shared_memory import PLAN_GENERATION, READY
 from gslb.runtime.sockets import expand_wildcards, split
 from gslb.steering.geo.locate import Locator
 from gslb.steering.spillover import spillover_key
@@ -72,6 +73,7 @@ class Plans(Component):
         locator: Finds the locations of clients for that Plan.
         config: The active configuration.
         loaded: What it was made from.
+        applied_at: When it became active, in monotonic seconds.
         revisions: The confirmed revision, the previous one, and the candidate.
         deploy_keys: The public keys in `deploy.pub`, which the rollout reads.
         reload_lock: Held while a configuration or a GeoIP database is read and applied.
@@ -145,6 +147,9 @@ class Plans(Component):
         self.geo = GeoDatabaseCopies(context.directory)
         self.geo.resume(self.config.geo.database, self.config.geo.asn_database)
         self._set_plan(self._compile(self.config))
+        # The generation of the first Plan with the active configuration.
+        self._applied_generation = self.plan.generation
+        self.applied_at = time.monotonic()
 
     async def run(self) -> None:
         """Save the configuration that the node has chosen at its start."""
@@ -396,6 +401,8 @@ class Plans(Component):
         previous = self.config
         self.config = config
         self._set_plan(plan)
+        self._applied_generation = plan.generation
+        self.applied_at = time.monotonic()
         if loaded.version != self.loaded.version:
             self._replaced_processes_at_apply = self._context.scoreboard.replaced
         self.set_loaded(loaded)
@@ -423,6 +430,14 @@ class Plans(Component):
         """Build a new Plan after `geo` has opened other databases."""
         self._set_plan(self._compile(self.config))
         self._on_plan()
+
+    def outdated_workers(self) -> list[str]:
+        """Return the titles of the workers that still serve clients with an earlier configuration."""
+        return [
+            row.title
+            for row in self._context.scoreboard.workers
+            if row.header[READY] and row.header[PLAN_GENERATION] < self._applied_generation
+        ]
 
     def processes_lost(self) -> bool:
         """Return whether a process has died or hung since the configuration was applied."""

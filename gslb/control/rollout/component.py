@@ -31,6 +31,7 @@ from typing import Any
 from gslb.admin.reload_responses import ReloadResult
 from gslb.common.events import RESTART_REFUSED, emit
 from gslb.common.json_documents import to_json
+from gslb.common.text import some_names
 from gslb.config.files import credentials
 from gslb.config.files.bundle import manifest_of, serial_at
 from gslb.config.files.deploy_keys import has_public_keys, read_public_keys, still_listed
@@ -78,6 +79,7 @@ RESTART_POLL_S = 0.05
 # could cut it off, since it may be the only one that passes on the command's step.
 ANNOUNCE_S = 1.0
 OVERLAP_S = 5.0  # all nodes get a confirmation within this time, and sign with its keys
+SWITCH_MAX_S = 30.0  # the workers of a busy node switch to the largest configuration in this time
 CATCH_UP_MAX_S = 60.0  # an edge that is outdated for longer pages
 
 log = logging.getLogger("gslb.control")
@@ -857,6 +859,15 @@ class Rollout(Component):
 
     def state(self) -> ConfigurationState:
         revisions = self.plans.revisions
+        # Commands wait while the node is activating, so they return only once clients get the change.
+        outdated = self.plans.outdated_workers()
+        is_overdue = time.monotonic() - self.plans.applied_at > SWITCH_MAX_S
+        refused = self._refused
+        if outdated and is_overdue and not refused:
+            refused = (
+                f"after {SWITCH_MAX_S:g} s, the previous configuration is still in use in "
+                f"{some_names(outdated)}: see the node's log, and run `gslb restart`"
+            )
         return ConfigurationState(
             version=self.plans.loaded.version,
             confirmed=revisions.confirmed.version,
@@ -865,8 +876,8 @@ class Rollout(Component):
             highest=revisions.highest,
             source="bundles" if self.uses_bundles else "files",
             declined=revisions.declined.version,
-            refused=self._refused,
-            activating=self._is_activating,
+            refused=refused,
+            activating=self._is_activating or (bool(outdated) and not is_overdue),
             needs_restart=tuple(self.plans.needs_restart[:NAMES_MAX]),
             keys=tuple(key[:KEY_PREFIX] for key in self.plans.deploy_keys),
             unsaved=self._context.directory.unsaved.get(STATE_FILE, ""),

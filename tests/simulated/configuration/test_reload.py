@@ -1,9 +1,11 @@
 """A reload or a start applies a good configuration. A bad one changes nothing, and is reported."""
 
+import asyncio
 import os
 
 import pytest
 
+from gslb.node.worker.region_plane import RegionPlane
 from gslb.tools.demo.clients import query_dns
 from tests.simulation.cluster import address, admin_url
 from tests.simulation.config_edits import (
@@ -99,6 +101,37 @@ def test_a_node_whose_region_has_left_the_configuration_goes_on_and_reports_that
     assert "not in the configuration" in reload.stdout
     assert cluster.get("virginia").status == 200
     assert status(cluster, "virginia")["reloads"] == {"ok": 0, "refused": 1}
+
+
+def reload_with_slow_workers(cluster, monkeypatch, delay_s):
+    """Add a header in dublin, whose workers take this long for each new Plan."""
+    cluster.start("dublin-web-1", "dublin")
+    cluster.wait(1)
+    swap = RegionPlane.swap
+
+    async def slow_swap(plane, world):
+        if world.plan.balancer.response_fields and not delayed:
+            delayed.append(True)
+            await asyncio.sleep(delay_s)
+        await swap(plane, world)
+
+    delayed = []
+    monkeypatch.setattr(RegionPlane, "swap", slow_swap)
+    cluster.file("dublin.yaml").update("balancer", response_headers={"set": {"X-New": "yes"}})
+    cluster.deploy()
+    return cluster.gslb("reload", "--skip-canary", on="dublin")
+
+
+def test_a_reload_returns_only_once_clients_get_the_change(cluster, monkeypatch):
+    assert reload_with_slow_workers(cluster, monkeypatch, 2).exit_code == 0
+    assert cluster.get("dublin").headers["x-new"] == "yes"
+
+
+def test_a_reload_fails_while_a_worker_keeps_the_old_configuration(cluster, monkeypatch):
+    reload = reload_with_slow_workers(cluster, monkeypatch, 40)
+    assert reload.exit_code == 2
+    assert "the previous configuration is still in use" in " ".join(reload.output.split())
+    cluster.until(lambda: not status(cluster, "dublin")["configuration"]["refused"], within_s=15)
 
 
 def test_a_start_applies_a_small_change(cluster):
