@@ -41,6 +41,7 @@ from gslb.config.validate.nginx_syntax import check_nginx_syntax
 from gslb.config.validate.password_files import check_password_files
 from gslb.config.validate.plaintext import check_plaintext
 from gslb.config.validate.reachability import check_reachability
+from gslb.config.validate.route_count import check_route_count
 from gslb.config.validate.secrets import check_secrets
 from gslb.config.validate.services import check_region_names
 from gslb.config.validate.trust import check_trust
@@ -137,6 +138,7 @@ def load(
     """
     texts = texts or ConfigTexts(directory)
     read_files = _read_documents(directory, texts)
+    check_route_count(read_files[MAIN_FILE])
     if strict and (oversized := [one for one in read_files.values() if one.is_oversized]):
         raise ConfigError([problem for one in oversized for problem in one.tolerated])
     folder = ConfigFolder(directory.absolute(), environment, texts)
@@ -185,7 +187,8 @@ def load(
         problems += tolerated
     if problems or config is None:
         raise ConfigError(_in_order(problems, main.document.file), config)
-    return config.model_copy(update={"tolerated": _in_order(tolerated, main.document.file)})
+    update = {"tolerated": _in_order(tolerated, main.document.file)}
+    return config.model_copy(update=update) if tolerated else config  # a copy is compiled again
 
 
 def load_settings(texts: ConfigTexts) -> Config:

@@ -46,7 +46,7 @@ _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?").full
 # Blanks after text on the same line. After a backslash, a tab may be part of an escape.
 _SEPARATION = re.compile(r"(?<=[^\s\\])[ \t]+")
 # libyaml accepts these with another meaning: three Unicode line breaks, and an anchor like `&web:80`.
-_ONLY_IN_1_2 = re.compile(r"[\x85\u2028\u2029]|(?<![^\s\[{,])[&*][\w-]++[?:%@`]")
+_ONLY_IN_1_2 = re.compile(r"[\x85\u2028\u2029]|[&*](?<![^\s\[{,].)[\w-]++[?:%@`]")
 _KEYWORDS: dict[str, bool | None] = {
     **dict.fromkeys(("", "~", "null", "Null", "NULL"), None),
     **dict.fromkeys(("true", "True", "TRUE"), True),
@@ -79,7 +79,7 @@ class Document:
         invalid_paths: The paths of the values that the schema rejected.
         tolerated: The errors with which a node still loads the file: see `tolerate`.
         empty_keys: The line and the name of each key that has nothing after it, not even `null`.
-        is_oversized: Whether its aliases make it so long that validating it takes much memory.
+        is_oversized: Whether it is so large, with its aliases, that validating it takes much memory.
     """
 
     file: str
@@ -388,11 +388,12 @@ class _Builder:
 
     def _build_value(self, event: Event, depth: int) -> Any:
         line = event.start_mark.line + 1
+        kind = _kind(event)
         self._count_values(1, line)
 
         # An alias counts with all values of its anchor. Otherwise, nested aliases could make a
         # small file expand exponentially.
-        if _kind(event) == "AliasEvent":
+        if kind == "AliasEvent":
             if event.anchor not in self._anchors:
                 remedy = f"quote text that starts with *, or write the &{event.anchor} first"
                 raise _FatalError(line, f"*{event.anchor} is not defined", remedy)
@@ -417,11 +418,11 @@ class _Builder:
                 "remove it; quote text that starts with !",
             )
 
-        if _kind(event) == "ScalarEvent":
+        if kind == "ScalarEvent":
             value = self._build_scalar(event, line)
         else:
             self._reach(depth + 1, line)
-            is_mapping = _kind(event) == "MappingStartEvent"
+            is_mapping = kind == "MappingStartEvent"
             value = self._build_mapping(line, depth) if is_mapping else self._build_sequence(depth)
 
         anchor = getattr(event, "anchor", None)
@@ -465,11 +466,12 @@ class _Builder:
     def _build_mapping(self, line: int, depth: int) -> YamlMapping:
         mapping = YamlMapping(line)
         for event in self._events:
-            if _kind(event) == "MappingEndEvent":
+            kind = _kind(event)
+            if kind == "MappingEndEvent":
                 break
 
             key_line = event.start_mark.line + 1
-            if _kind(event) != "ScalarEvent":
+            if kind != "ScalarEvent":
                 raise _FatalError(
                     key_line, "a key is not plain text", "quote keys that start with [, { or *"
                 )
@@ -504,7 +506,11 @@ class _Builder:
 
     def _text_of(self, event: Event, line: int) -> str:
         """Return the text of a key or a value, and count it."""
-        text = self._without_surrogates(event.value, line)
+        text: str = event.value
+        if text.isascii():
+            self._count_text(len(text), line)
+            return text
+        text = self._without_surrogates(text, line)
         self._count_text(len(text.encode()), line)
         if not (text.isascii() or event.style) and (cause := invisible.in_plain_scalar(text)):
             self._document.tolerate((), *cause, line)
@@ -512,8 +518,6 @@ class _Builder:
 
     def _without_surrogates(self, text: str, line: int) -> str:
         r"""Return the text without lone surrogates like ``"\ud800"``, which are reported."""
-        if text.isascii():
-            return text
         whole = text.encode(errors="ignore").decode()
         if whole != text:
             self._document.add(

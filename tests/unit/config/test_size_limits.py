@@ -7,9 +7,11 @@ import pytest
 from gslb.config.files import bundle, yaml_reader, zone_files
 from gslb.config.files.yaml_reader import DEPTH_MAX, read
 from gslb.config.load import SECRET_BYTES_MAX, load
+from gslb.config.validate import route_count
 from gslb.errors import ConfigError
 from gslb.model.regions import REGIONS_MAX
 from tests.support.config.config_files import EAST, FILES, loaded, problems, write
+from tests.support.config.guarded_files import config_of, files, site
 
 MIB = 1 << 20
 
@@ -57,6 +59,34 @@ def test_a_check_refuses_too_much_text_before_it_validates_any(tmp_path):
         load(write(tmp_path, {**FILES, "east.yaml": east}), environment={}, strict=True)
     [error] = refused.value.problems
     assert "32 MiB" in error.message
+
+
+def services_with_shared_routes(count):
+    routes = ", ".join(f"{{match: {{path: /{number}/*}}, pool: web}}" for number in range(100))
+    first = f"services:\n  s0.example.com: &s {{regions: [east], http: {{routes: [{routes}]}}}}\n"
+    return first + "".join(f"  s{number}.example.com: *s\n" for number in range(1, count))
+
+
+def test_a_check_refuses_too_many_shared_routes_before_it_validates_any(tmp_path):
+    directory = write(tmp_path, {**FILES, "gslb.yaml": services_with_shared_routes(2000)})
+    with pytest.raises(ConfigError) as refused:
+        load(directory, environment={}, strict=True)
+    [error] = refused.value.problems  # not that `cluster` is missing
+    assert error.line == 502
+    assert "more than 50,000 routes" in error.message
+
+
+def test_services_may_have_50_000_routes():
+    document = read("f", services_with_shared_routes(500).encode())
+    route_count.check_route_count(document)
+    assert not document.tolerated
+    assert not document.is_oversized
+
+
+def test_a_node_still_loads_too_many_routes(monkeypatch):
+    monkeypatch.setattr(route_count, "SERVICE_ROUTES_MAX", 1)
+    [error] = config_of(files(site(), site())).tolerated
+    assert "more than 1 routes" in error.message
 
 
 def test_a_large_cluster_with_anchors_is_far_below_the_limits():
