@@ -3,9 +3,12 @@
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from http import HTTPStatus
+from itertools import chain
 from typing import Any
 
+from gslb.common.reuse import once_per_object
 from gslb.config.compile.identity_fields import identity_fields
 from gslb.config.compile.region_failover import compile_region_failover
 from gslb.config.compile.region_names import authorities
@@ -37,9 +40,6 @@ from gslb.model.routes import ErrorPage
 
 _NO_ROUTE_PAGE = ErrorPage(b"text/plain; charset=utf-8", b"no route matches this request\n")
 _NO_ROUTE_FIELDS = ("X-Gslb-Error", "no_route"), ("Cache-Control", "no-store")
-
-# By the `id` of a section, its hosts and its identity fields
-type CompiledSections = dict[tuple[int, tuple[str, ...], tuple[str, ...]], list[Route]]
 
 
 def compile_balancer(
@@ -120,14 +120,13 @@ def compile_routes(
     sections: Sequence[RouteSection],
     region: Region,
     services: Mapping[str, Service],
-    compiled: CompiledSections | None = None,
 ) -> tuple[Route, ...]:
     """Compile routes into one `Route` for each of their paths.
 
     If a host is a service, the route also matches the service's aliases and the hosts to which the
     front door redirects its clients. For a service with `http`, only its own routes do.
 
-    The regions of one configuration can share `compiled`, and then share their equal routes.
+    The regions of one configuration share their equal routes, and so do repeated calls.
     """
     own_hosts = service_hosts(sections, region, services)
     # For each host in the region's file, the services whose names it matches.
@@ -155,13 +154,8 @@ def compile_routes(
         hosts_by_section.append(tuple(dict.fromkeys(hosts)))
 
     identities = identity_fields(sections, hosts_by_section)
-    compiled = {} if compiled is None else compiled
-    routes: list[Route] = []
-    for section, names, fields in zip(sections, hosts_by_section, identities, strict=True):
-        if (key := (id(section), names, fields)) not in compiled:
-            compiled[key] = _compile_route(section, names, fields)
-        routes += compiled[key]
-    return tuple(routes)
+    compiled = map(_compile_route, sections, hosts_by_section, identities, strict=True)
+    return tuple(chain.from_iterable(compiled))
 
 
 def service_hosts(
@@ -182,11 +176,13 @@ def service_hosts(
     return hosts
 
 
+@once_per_object
 def _compile_route(
     route: RouteSection, hosts: tuple[str, ...], identity: tuple[str, ...]
 ) -> list[Route]:
     match = route.match
-    for_any_path = Route(
+    for_path = partial(
+        Route,
         pool=route.pool or "",
         hosts=hosts,
         methods=match.method or (),
@@ -212,11 +208,9 @@ def _compile_route(
         is_for_streams=_is_for_streams(route),
     )
     return [
-        replace(for_any_path, pattern=path.text)
-        if isinstance(path, Regex)
-        else replace(for_any_path, path=path)
+        for_path(pattern=path.text) if isinstance(path, Regex) else for_path(path=path)
         for path in match.paths
-    ] or [for_any_path]
+    ] or [for_path()]
 
 
 def _is_for_streams(route: RouteSection) -> bool:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Any, Literal
 
+from gslb.common.reuse import once_per_object
 from gslb.config.compile.balancer import compile_balancer, session_cookies
 from gslb.config.compile.foreign_services import with_foreign_services
 from gslb.config.compile.forwarding import (
@@ -137,6 +138,12 @@ def compile_plan(
         UnknownName: If the region or the edge is not configured.
         NoBalancer: If another balancer serves the region.
     """
+    return replace(_compile_plan(config, region, edge), generation=generation, geo=geo)
+
+
+@once_per_object
+def _compile_plan(config: Config, region: str | None, edge: str | None) -> Plan:
+    """Validation, the checks before a reload and the node itself all need the same Plan."""
     regions = {name: _compile_region(section) for name, section in config.regions.items()}
     node = _edge_section(config, edge)
     served = node.frontdoor if region is None else config.balancer_of(region)
@@ -188,12 +195,11 @@ def compile_plan(
     has_redis = bool(config.state.redis or config.state.sessions_redis)
     return Plan(
         cluster=config.cluster,
-        generation=generation,
+        generation=0,
         regions=regions,
         services=services,
         aliases=aliases,
         zones=zones,
-        geo=geo,
         corrections=corrections,
         session_cookies={} if region is not None else session_cookies(config),
         session_records=region is not None and has_redis,

@@ -65,7 +65,6 @@ def compile_region_failover(
     if mode == "refuse":
         return RegionFailoverRule(mode)
     movable: dict[str, Service] = {}
-    servers: dict[str, Server] = {}
     # A host that several services share goes with the first, and must not follow a leader or a
     # TCP pool by chance.
     ordered = sorted(
@@ -82,10 +81,11 @@ def compile_region_failover(
         )
         if others:
             movable[name] = replace(service, regions=others)
-            servers |= {
-                other.name: region_server(other, direct_addresses(other, services))
-                for other in others
-            }
+    peers = {other.name: other for service in movable.values() for other in service.regions}
+    servers = {
+        name: region_server(other, direct_addresses(other, services))
+        for name, other in peers.items()
+    }
     hosts = {name: authorities(service, region, services) for name, service in local.items()}
     service_of_host: dict[str, str] = {}
     for name in movable:

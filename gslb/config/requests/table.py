@@ -10,9 +10,10 @@ from urllib.parse import urlsplit
 
 from gslb.balancer.routing.access import AccessControl, trusts_listener
 from gslb.balancer.routing.rewrite import TargetRewrite
-from gslb.balancer.routing.router import Router
-from gslb.config.compile.balancer import CompiledSections, compile_routes, default_routes
-from gslb.config.compile.plan import balancer_services
+from gslb.balancer.routing.router import HostTable, Router
+from gslb.common.reuse import once_per_object
+from gslb.config.compile.balancer import compile_routes, default_routes
+from gslb.config.compile.plan import balancer_services, compile_plan
 from gslb.config.requests.outcome import Demands, Kind, RequestOutcome
 from gslb.config.requests.path_index import PathIndex
 from gslb.config.requests.paths import Paths
@@ -61,11 +62,12 @@ class RouteTable:
         balancer: BalancerSection,
         region: Region,
         services: Mapping[str, Service],
-        compiled: CompiledSections | None = None,
+        routes: tuple[Route, ...] = (),
     ) -> None:
+        """`routes` is the result of `compile_routes`, if the caller has it."""
         self.balancer = balancer
         self.region = region
-        routes = compile_routes(balancer.routes, region, services, compiled)
+        routes = routes or compile_routes(balancer.routes, region, services)
         self.routes = routes or default_routes(balancer)
         self.access = access_rule(balancer.allow, balancer.deny)
         self.hosts = [*dict.fromkeys(host for one in self.routes for host in one.hosts), ""]
@@ -201,9 +203,8 @@ class RouteTable:
     # Hosts
 
     @cached_property
-    def _hosted(self) -> Router[Route]:
-        hosted = [route for route in self.routes if route.hosts]
-        return Router([Route(hosts=route.hosts) for route in hosted], hosted)
+    def _host_table(self) -> HostTable:
+        return HostTable([route.hosts for route in self.routes])
 
     @cached_property
     def _for_all_hosts(self) -> list[Route]:
@@ -226,7 +227,9 @@ class RouteTable:
         return self._site_by_host[host]
 
     def _find_site(self, host: str) -> Website:
-        key = tuple(sorted(set(map(self.position, self._hosted.of_host(host)))))
+        table = self._host_table
+        forms = filter(None, table.forms_of(host))
+        key = tuple(sorted({position for form in forms for position in table.indexes[form]}))
         if key not in self._sites:
             routes = [self.routes[position] for position in key] or self._for_all_hosts
             end = min(self._first_catch_all(routes), self._end)
@@ -262,8 +265,7 @@ class RouteTable:
 
     def of_host(self, host: str) -> list[Route]:
         """Return all routes that match a host, in order."""
-        routes = {id(one): one for one in (*self._hosted.of_host(host), *self._for_all_hosts)}
-        return sorted(routes.values(), key=self.position)
+        return [self.routes[position] for position in self._host_table.matching(host)]
 
     # The ordinary requests of a route
 
@@ -298,9 +300,20 @@ class RouteTable:
 def route_tables(config: Config, plan: Plan) -> dict[str, RouteTable]:
     """Return the table of each region that has a balancer."""
     services = balancer_services(config, plan.regions, plan.services)
-    compiled: CompiledSections = {}
+    routes = _routes_by_region(config)
     return {
-        name: RouteTable(balancer, plan.regions[name], services, compiled)
+        name: RouteTable(balancer, plan.regions[name], services, routes[name])
+        for name, balancer in config.balancers.items()
+    }
+
+
+@once_per_object
+def _routes_by_region(config: Config) -> dict[str, tuple[Route, ...]]:
+    """A reload needs the tables three times. They aren't kept, since their indexes are large."""
+    plan = compile_plan(config)
+    services = balancer_services(config, plan.regions, plan.services)
+    return {
+        name: compile_routes(balancer.routes, plan.regions[name], services)
         for name, balancer in config.balancers.items()
     }
 
