@@ -188,7 +188,7 @@ class AccessPolicy:
 
     @property
     def is_open(self) -> bool:
-        return self == OPEN
+        return self.networks is None and not self.requires_certificate and self.auth is None
 
     @property
     def pool(self) -> str:
@@ -227,6 +227,8 @@ class AccessPolicy:
 
     def within(self, outer: AccessPolicy) -> AccessPolicy:
         """Add the networks and the certificate that `outer` demands. The login stays this one's."""
+        if outer is OPEN:
+            return self
         networks = outer.networks if self.networks is None else self.networks & outer.networks
         certificate = self.requires_certificate or outer.requires_certificate
         return AccessPolicy(networks, certificate, self.auth)

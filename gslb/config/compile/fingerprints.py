@@ -7,10 +7,11 @@ a reader of the store can't guess a short secret.
 
 import dataclasses
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from enum import Enum
 from functools import cache, partial
 from hashlib import blake2b
+from types import NoneType
 from typing import Any, get_args, get_type_hints
 
 from pydantic import AfterValidator, BaseModel
@@ -89,27 +90,50 @@ def _fingerprint(cluster_keys: Sequence[str], *values: object) -> str:
 
 def _canonical(value: Any) -> str:
     """Serialize a value to a text that is the same on every node."""
-    if value is None or (
-        isinstance(value, str | bytes | int | float) and not isinstance(value, Enum)
-    ):
-        return repr(value)
-    if isinstance(value, Mapping):
-        items = sorted(f"{_canonical(key)}:{_canonical(item)}" for key, item in value.items())
-        return "{" + ",".join(items) + "}"
-    if isinstance(value, tuple | list):
-        return "[" + ",".join(map(_canonical, value)) + "]"
-    if isinstance(value, set | frozenset):
-        return "{" + ",".join(sorted(map(_canonical, value))) + "}"
-    if isinstance(value, re.Pattern):
-        return repr(value.pattern)
     kind: Any = type(value)
-    fields = ",".join(
-        f"{name}={_canonical(getattr(value, name))}" for name in _compared_fields(kind)
-    )
-    return f"{kind.__name__}({value.name if isinstance(value, Enum) else fields})"
+    return _serializer(kind)(value)
 
 
 @cache
+def _serializer(kind: type[Any]) -> Callable[[Any], str]:
+    """Return `_canonical` for the values of one type. A large configuration has a million."""
+    if issubclass(kind, NoneType | str | bytes | int | float) and not issubclass(kind, Enum):
+        return repr
+    if issubclass(kind, Mapping):
+        return _canonical_mapping
+    if issubclass(kind, tuple | list):
+        return lambda value: "[" + ",".join(map(_canonical, value)) + "]" if value else "[]"
+    if issubclass(kind, set | frozenset):
+        return lambda value: "{" + ",".join(sorted(map(_canonical, value))) + "}"
+    if issubclass(kind, re.Pattern):
+        return lambda value: repr(value.pattern)
+    return _object_serializer(kind)
+
+
+def _canonical_mapping(value: Mapping[Any, Any]) -> str:
+    items = [f"{_canonical(key)}:{_canonical(item)}" for key, item in value.items()]
+    return "{" + ",".join(sorted(items)) + "}"
+
+
+def _object_serializer(kind: type[Any]) -> Callable[[Any], str]:
+    if issubclass(kind, Enum):
+        return lambda value: f"{kind.__name__}({value.name})"
+    names = _compared_fields(kind)
+    # Most fields of a section hold the very object that is their default.
+    fields = kind.model_fields if issubclass(kind, BaseModel) else {}
+    defaults = {name: fields[name].default if name in fields else None for name in names}
+    rows = [(name, default, f"{name}={_canonical(default)}") for name, default in defaults.items()]
+
+    def serialize(value: Any) -> str:
+        texts = [
+            text if (item := getattr(value, name)) is default else f"{name}={_canonical(item)}"
+            for name, default, text in rows
+        ]
+        return f"{kind.__name__}({','.join(texts)})"
+
+    return serialize
+
+
 def _compared_fields(kind: type[Any]) -> tuple[str, ...]:
     """Return the fields of a section or dataclass that must be equal on all nodes."""
     if issubclass(kind, BaseModel):

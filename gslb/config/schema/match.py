@@ -11,7 +11,7 @@ from pydantic import AfterValidator, Field, PlainValidator
 from pydantic_core import PydanticCustomError
 
 from gslb.balancer.routing.normal_path import normal_path
-from gslb.common.patterns import compile_pattern, is_glob
+from gslb.common.patterns import count_groups, is_glob
 from gslb.config.schema.plugins import refusal_at, suggest
 from gslb.model import Condition, NetworkSet
 from gslb.model.keys import Hint, Section, WrittenAs, check_length, refusal
@@ -55,7 +55,7 @@ def regex(value: object) -> str:
             "this is not a regular expression", 'write it in quotes, such as "/v[0-9]+/.*"'
         )
     try:
-        compile_pattern(value)
+        count_groups(value)
     except ValueError as error:
         raise refusal(
             str(error),
@@ -307,11 +307,13 @@ class MatchSection(Section):
     def groups(self) -> list[int]:
         """The number of groups in each path. Only a regular expression has any."""
         paths = self.path_patterns
-        return [compile_pattern(one.text).groups if isinstance(one, Regex) else 0 for one in paths]
+        return [count_groups(one.text) if isinstance(one, Regex) else 0 for one in paths]
 
     @property
     def conditions(self) -> tuple[Condition, ...]:
         """The conditions on header fields, query parameters, the listener and the client."""
+        if not (self.headers or self.query or self.listener or self.client):
+            return ()
         conditions = []
         for name, (kind, text) in (self.headers or {}).items():
             conditions.append(Condition("header", name.lower(), kind, text))

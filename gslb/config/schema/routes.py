@@ -19,7 +19,7 @@ from gslb.balancer.routing.rewrite import (
     parse_substitute,
 )
 from gslb.balancer.routing.split import POOLS_MAX
-from gslb.common.patterns import compile_pattern
+from gslb.common.patterns import count_groups
 from gslb.config.schema.auth import AuthKey, ForwardAuthSection
 from gslb.config.schema.cors import Cors
 from gslb.config.schema.error_pages import ErrorPages
@@ -40,6 +40,7 @@ from gslb.model import (
     Rewrite,
     RouteTimeouts,
 )
+from gslb.model.access import OPEN
 from gslb.model.keys import Hint, Section, WrittenAs, check_length, refusal
 from gslb.model.routes import BodySize
 from gslb.model.types import URL_MAX, FieldName, GuardedPaths, Name, Networks
@@ -217,7 +218,7 @@ class RewriteSection(Section):
             )
         if self.regex is not None and self.substitute is not None:
             try:
-                parts = parse_substitute(self.substitute, compile_pattern(self.regex).groups)
+                parts = parse_substitute(self.substitute, count_groups(self.regex))
             except ValueError as error:
                 raise refusal_at(
                     ("substitute",), str(error), "\\1 is the first group in brackets"
@@ -463,6 +464,8 @@ class RouteSettings(Section):
 
     @property
     def access(self) -> AccessPolicy:
+        if not (self.allow or self.deny or self.auth or self.client_certificate):
+            return OPEN
         auth = None if self.auth is None else self.auth.rule()
         return AccessPolicy(access_rule(self.allow, self.deny), self.requires_certificate, auth)
 

@@ -99,7 +99,9 @@ class HttpSection(RouteSettings):
         return tuple(
             ServiceRoute.model_construct(
                 route.model_fields_set,
-                **dict[str, Any](route, **self._inherited_by(route), match=route.match.on(service)),
+                **dict[str, Any](
+                    vars(route), **self._inherited_by(route), match=route.match.on(service)
+                ),
                 service=service,
                 service_access=access,
                 service_request_edits=self.request_edits if route.request_headers else None,

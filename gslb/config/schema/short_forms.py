@@ -6,7 +6,7 @@ error in one has the line of the short form.
 
 from collections.abc import Iterable, Mapping
 from dataclasses import is_dataclass
-from functools import cache
+from functools import cache, cached_property
 from types import UnionType
 from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
 
@@ -16,33 +16,52 @@ from gslb.model.keys import CommandLine, FromText, ShortForm, WrittenAs, fields_
 LISTS = (list, tuple, frozenset)
 
 
+class _Form:
+    """What `expand` needs to know about a type. Asking `typing` for each value would be slow."""
+
+    def __init__(self, annotation: Any) -> None:
+        self._kind, self.marks = _unwrap(annotation)
+        self.is_list = get_origin(self._kind) in LISTS
+        self._is_dict = get_origin(self._kind) in {dict, Mapping}
+        self.has_keys = self._is_dict or isinstance(self._kind, type)
+        self.short_forms = [mark for mark in self.marks if isinstance(mark, ShortForm)]
+
+    @cached_property
+    def item(self) -> _Form:
+        """The form of the items of a list, or of the values of a dictionary."""
+        return _Form(get_args(self._kind)[1 if self._is_dict else 0])
+
+    def at(self, key: str) -> _Form:
+        return self.item if self._is_dict else _value_forms(self._kind).get(key, _UNKNOWN)
+
+
 def expand(value: Any, annotation: Any, line: int = 0) -> Any:
     """Return a copy of a YAML value of this type, in which all short forms are written out."""
-    kind, marks = _unwrap(annotation)
-    if get_origin(kind) in LISTS and value is not None:
-        if not isinstance(value, list) and not _is_item(value, marks):
+    return _expand(value, _Form(annotation), line)
+
+
+def _expand(value: Any, form: _Form, line: int) -> Any:
+    if form.is_list and value is not None:
+        if not isinstance(value, list) and not _is_item(value, form.marks):
             return value
         items = value if isinstance(value, list) else [value]
         sequence = YamlSequence()
         sequence.lines = list(getattr(items, "lines", [line] * len(items)))
         sequence += (
-            expand(item, get_args(kind)[0], at)
-            for item, at in zip(items, sequence.lines, strict=True)
+            _expand(item, form.item, at) for item, at in zip(items, sequence.lines, strict=True)
         )
         return sequence
 
-    for mark in marks:
-        if isinstance(mark, ShortForm) and isinstance(value, str | int):
+    for mark in form.short_forms:
+        if isinstance(value, str | int):
             # `ttl: 30` should get the error for a duration, and not that for a mapping.
             value = value if mark.form is str and isinstance(value, int) else mark.expand(value)
-    is_dict = get_origin(kind) in {dict, Mapping}
-    if not isinstance(value, Mapping) or not (is_dict or isinstance(kind, type)):
+    if not form.has_keys or not isinstance(value, Mapping):
         return value
     mapping = YamlMapping(getattr(value, "line", line))
     for key, item in value.items():
         at = value.lines[key] if isinstance(value, YamlMapping) else line
-        item_type = get_args(kind)[1] if is_dict else _value_types(kind).get(key)
-        mapping.put(key, expand(item, item_type, at), at)
+        mapping.put(key, _expand(item, form.at(key), at), at)
     return mapping
 
 
@@ -72,8 +91,15 @@ def _unwrap(annotation: Any) -> tuple[Any, tuple[object, ...]]:
 
 
 @cache
+def _value_forms(kind: Any) -> dict[str, _Form]:
+    return {key: _Form(annotation) for key, annotation in _value_types(kind).items()}
+
+
 def _value_types(kind: Any) -> dict[str, Any]:
     """Return the type of each key of a mapping in the schema, or of each option of a plug-in."""
     if fields := fields_of(kind):
         return {key: field.rebuild_annotation() for key, field in fields.items()}
     return get_type_hints(kind, include_extras=True) if is_dataclass(kind) else {}
+
+
+_UNKNOWN = _Form(None)

@@ -7,7 +7,7 @@ in `/odata/$metadata`, so only names like those of nginx's variables count.
 import re
 from collections.abc import Callable, Mapping, Sequence
 
-from gslb.common.patterns import compile_pattern
+from gslb.common.patterns import count_groups
 from gslb.config.files.source import Source, all_route_lists
 from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.cluster import ClusterFile, FrontDoorSection
@@ -107,7 +107,7 @@ def _check_route(document: Document, path: KeyPath, route: RouteSection) -> None
             message = f"{found[0]} is a group in a rewrite, but text in a redirect"
             document.tolerate((*path, "redirect", "to"), message, _FOR_GROUPS)
     if route.rewrite is not None:
-        in_url = max(in_url, compile_pattern(route.rewrite.regex or "/").groups)
+        in_url = max(in_url, count_groups(route.rewrite.regex or "/"))
         for key in ("prefix", "path", "substitute"):
             text = getattr(route.rewrite, key)
             _check_text(document, (*path, "rewrite", key), text, _in_rewrite, groups=in_url)
