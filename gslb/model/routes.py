@@ -6,6 +6,7 @@ from collections.abc import Collection, Container
 from dataclasses import dataclass, field, fields
 from enum import IntEnum, auto
 from hashlib import blake2b
+from operator import attrgetter
 from typing import Annotated, Literal
 
 from annotated_types import Ge, Le, MaxLen, MinLen
@@ -323,6 +324,10 @@ class Route:
     is_no_route: bool = False
     is_for_streams: bool = False
 
+    def __reduce__(self) -> tuple[type[Route], tuple[object, ...]]:
+        """Pickle it as a call. The default of dataclasses is slow, and a Plan may have thousands."""
+        return Route, _route_values(self)
+
     @property
     def listener(self) -> str:
         """The name of the listeners that it matches, or "" for any."""
@@ -415,3 +420,6 @@ class Route:
     def takes_any(self) -> bool:
         """Whether it matches every request to its hosts."""
         return self.path in ("", "*", "/*") and not self.pattern and not self.conditional
+
+
+_route_values = attrgetter(*(one.name for one in fields(Route)))

@@ -17,7 +17,7 @@ rare spelling.
 import re
 from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import replace
-from functools import cache
+from functools import cache, cached_property
 from itertools import takewhile
 from typing import NamedTuple
 
@@ -85,35 +85,38 @@ class PossibleRoutes:
         implicit: The result of `implicit_guards`, if the caller applies access rules.
     """
 
-    __slots__ = ("_above", "_folded", "_is_guarded", "_outlines", "_positions")
-
     def __init__(
         self,
         routes: Sequence[Route],
         is_guarded: Callable[[Route], bool],
         implicit: Sequence[Route] = (),
     ) -> None:
+        self._routes = routes
         self._is_guarded = is_guarded
         guards = list(filter(is_guarded, implicit))
         self._above = GuardsAbove(routes, guards) if guards else None
         self._positions = {id(route): position for position, route in enumerate(routes)}
 
-        pairs = [(form, route) for route in routes for form in _forms(route, is_guarded(route))]
-        self._folded = Router([form for form, _ in pairs], [route for _, route in pairs])
+    @cached_property
+    def _folded(self) -> Router[Route]:
+        is_guarded = self._is_guarded
+        pairs = [(form, one) for one in self._routes for form in _forms(one, is_guarded(one))]
+        return Router([form for form, _ in pairs], [route for _, route in pairs])
 
-        # This router selects only by the host and the conditions.
+    @cached_property
+    def _outlines(self) -> Router[_Outline]:
+        """This router selects only by the host and the conditions."""
         outlines = [
             _Outline.of(route, position, glob)
-            for position, route in enumerate(routes)
-            if is_guarded(route)
+            for position, route in enumerate(self._routes)
+            if self._is_guarded(route)
             for glob in (covering_globs(route.pattern) if route.pattern else [route.path])
         ]
-        self._outlines = Router(
-            [replace(outline.route, path="", pattern="") for outline in outlines], outlines
-        )
+        return Router([replace(one.route, path="", pattern="") for one in outlines], outlines)
 
     def prepare(self) -> Iterator[None]:
-        """See `Router.prepare`."""
+        """Build all routers, and yield often. See `Router.prepare`."""
+        yield
         yield from self._folded.prepare()
         yield from self._outlines.prepare()
         if self._above is not None:
