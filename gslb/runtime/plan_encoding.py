@@ -28,8 +28,9 @@ def encode_plan(plan: Plan) -> NewPlan:
 
 
 def decode_plan(message: NewPlan) -> Generator[None, None, Plan]:
-    """Yield after each step, and return the Plan. For the safety of pickle, see `link.pack`."""
-    unpickler = pickle.Unpickler(BytesIO(message.content), buffers=message.buffers)  # noqa: S301
+    """Yield after each step, and return the Plan."""
+    content = BytesIO(message.content)
+    unpickler = pickle.Unpickler(content, buffers=message.buffers)  # noqa: S301 - see `link.pack`
     while not isinstance(value := unpickler.load(), Plan):
         yield
     return value

@@ -96,7 +96,7 @@ GUARDS = [
     Guard(
         4,
         "gslb/node/worker/worker.py",
-        "message.plan.generation <= state.plan.generation",
+        "message.generation <= state.plan.generation",
         "False",
         "tests/integration/node/worker/test_worker.py",
     ),

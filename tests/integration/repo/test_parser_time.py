@@ -61,6 +61,7 @@ NOT_DRIVEN = {
     "gslb.edge.dns.wire.RRset.with_owner": "it keeps what it is given",
     "gslb.edge.dns.wire.address_set": "it writes our own addresses",
     "gslb.balancer.proxy.placement.RequestPlacement.forwarded": "it keeps what it is given",
+    "gslb.balancer.routing.prepared.access_control": "it passes our own secrets on",
     "gslb.balancer.region_retry_budget.RegionRetryBudget.is_always_slow": "it looks up a short path",
     "gslb.health.passive.score.has_few_sources": "it looks up short paths",
     "gslb.health.passive.path_history.PathHistory.has_never_worked": "it looks up a short path",
