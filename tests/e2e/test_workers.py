@@ -172,7 +172,8 @@ def test_explain_names_a_worker_that_is_behind(sandbox):
         # the supervisor would replace the worker
         os.kill(cluster.members["edge-1"].process.pid, signal.SIGSTOP)
         os.kill(worker, signal.SIGSTOP)
-        assert sandbox.gslb("reload").returncode == 0
+        control = sandbox.status()["processes"][0]["pid"]
+        os.kill(control, signal.SIGHUP)  # `gslb reload` would wait for the worker
         explain = "explain", "www.example.com", "--client", "81.2.69.142"
         until(
             lambda: "DNS worker 1 uses an outdated configuration" in sandbox.gslb(*explain).stdout,
