@@ -277,7 +277,7 @@ class Status:
         may_be_held: The services that this node doesn't serve, because it may have missed a hold
             (control/failback/missed_holds.py).
         forwards_without_hold: The services with a manual failback whose requests may leave this
-            region because the edges must have held it, which it can't learn without Redis.
+            region because the edges must have held it, which it can't learn without Redis or a witness.
         geo_missing: Whether the configured GeoIP database is unreadable, with no older copy.
         spillover_key: That of the Plan, for the steering engine.
 

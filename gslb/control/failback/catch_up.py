@@ -10,7 +10,13 @@ from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, json_fields
 from gslb.common.telemetry import total
 from gslb.control.cluster.members import Members
-from gslb.control.failback.missed_holds import Knowledge, next_knowledge, possibly_held, released_by
+from gslb.control.failback.missed_holds import (
+    Knowledge,
+    first_knowledge,
+    next_knowledge,
+    possibly_held,
+    released_by,
+)
 from gslb.control.failback.models import KNOWLEDGE, SavedContact
 from gslb.control.failback.region_failback import PROBE_LAG_S
 from gslb.control.failback.stops import NO_EPOCH
@@ -82,17 +88,15 @@ class CatchUp:
         config = self._plans.config
         if not self._services or not (config.shares_state or config.probe.witnesses):
             return Knowledge.SURE  # there is nothing to learn, or nobody to ask
-        if self._saved is None:
-            return Knowledge.LISTENING if self._is_cold_start else Knowledge.SURE
-        if self._saved.is_in_doubt:
-            return Knowledge.IN_DOUBT
+        saved = self._saved
         # No edge holds a region for an absence that is shorter than the delay.
         delay_s = min(service.failover_delay_s for service in self._services)
-        if not self._is_cold_start or self._away_s < delay_s:
-            return Knowledge.SURE
-        if self._awaited_edges():
-            return Knowledge.IN_DOUBT
-        return Knowledge.LISTENING if self._context.region else Knowledge.SURE
+        return first_knowledge(
+            was_in_doubt=None if saved is None else saved.is_in_doubt,
+            was_away=self._is_cold_start and self._away_s >= delay_s,
+            knew_edges=bool(self._awaited_edges()),
+            is_edge=not self._context.region,
+        )
 
     def _awaited_edges(self) -> set[str]:
         """An edge that was removed from the configuration, or was never installed, isn't awaited."""
@@ -155,19 +159,24 @@ class CatchUp:
             knowledge = knowledge if found or is_listening else Knowledge.SURE
         if here:
             found = {name: (here,) for name, regions in found.items() if here in regions}
+        may_refuse = knowledge is not Knowledge.SURE and is_listening and self._has_clients(status)
+        self._refuse(found, now, may_refuse_soon=may_refuse)
+        if knowledge is not self.knowledge:
+            self.knowledge = self._witnesses.knowledge = knowledge
+            self._members.own_changed.send()
+
+    def _refuse(
+        self, found: Mapping[str, tuple[str, ...]], now: float, *, may_refuse_soon: bool
+    ) -> None:
+        """Set `possibly_held`, and let requests wait while that may still change."""
         until = self._started_at + WAIT_MAX_S
         if self.possibly_held and not found and now >= until:
             node = self._context.node
             text = f"{node} knows again which regions are held for manual failback"
             emit(log, "node", node, "serving", text, level=logging.INFO)
         self.possibly_held = found
-
-        may_refuse = knowledge is not Knowledge.SURE and is_listening and self._has_clients(status)
-        must_wait = self._is_cold_start and now < until and (bool(found) or may_refuse)
+        must_wait = self._is_cold_start and now < until and (bool(found) or may_refuse_soon)
         self.start_wait = StartWait(until) if must_wait else None
-        if knowledge is not self.knowledge:
-            self.knowledge = self._witnesses.knowledge = knowledge
-            self._members.own_changed.send()
 
     def _is_cleared_by_probes(self, now: float) -> bool:
         """Whether an edge's probes have said that this region isn't held, and none has objected.

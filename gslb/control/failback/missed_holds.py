@@ -31,6 +31,16 @@ class Knowledge(StrEnum):
     IN_DOUBT = auto()
 
 
+def first_knowledge(
+    *, was_in_doubt: bool | None, was_away: bool, knew_edges: bool, is_edge: bool
+) -> Knowledge:
+    """Return what a node knows at its start. `was_in_doubt` is None if it has no saved state."""
+    if was_in_doubt or (was_away and knew_edges):
+        return Knowledge.IN_DOUBT
+    is_only_edge = is_edge and was_in_doubt is not None
+    return Knowledge.LISTENING if was_away and not is_only_edge else Knowledge.SURE
+
+
 def next_knowledge(
     own: Knowledge,
     peers: Collection[Knowledge],

@@ -69,10 +69,9 @@ class FailbackMonitor(Component):
         self._overrides = overrides
         self._monitor = regions
         self._regions = regions.health
-        self._witnesses = witnesses
         losses = Losses(context, plans, members, regions, checks, witnesses)
         self._edge = EdgeHolds(context, overrides, losses, witnesses)
-        self._region = RegionFailback(context, plans, members, regions.health, servers)
+        self._region = RegionFailback(context, plans, members, regions.health, servers, witnesses)
         self.catch_up = CatchUp(
             context, plans, members, overrides, witnesses, is_cold_start=is_cold_start
         )
@@ -125,7 +124,6 @@ class FailbackMonitor(Component):
         else:
             self._region.evaluate(self._services, status, now)
             self._failovers_in_s = at_edges
-            self._witnesses.is_urgent = self._region.expects_news
             kept = set(at_edges)
         overrides = self._overrides.active()
         if not kept and overrides == facts.overrides:

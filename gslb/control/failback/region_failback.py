@@ -13,6 +13,7 @@ from gslb.balancer.self_report import has_servers
 from gslb.control.cluster.members import Members
 from gslb.control.failback.lost_pools import find_lost_pools
 from gslb.control.failback.models import FAILING_MAX, LostPool
+from gslb.control.failback.witnesses import Witnesses
 from gslb.control.health.servers.monitor import ServerMonitor
 from gslb.control.plans.component import Plans
 from gslb.health.regions.region_view import RegionHealth
@@ -28,7 +29,6 @@ class RegionFailback:
     Attributes:
         lost_pools: The node's report.
         unheld_forwards: `Status.forwards_without_hold`.
-        expects_news: Whether a hold of this region may begin or end at any moment.
     """
 
     def __init__(
@@ -38,25 +38,27 @@ class RegionFailback:
         members: Members,
         regions: RegionHealth,
         servers: ServerMonitor,
+        witnesses: Witnesses,
     ) -> None:
         self._context = context
         self._plans = plans
         self._members = members
         self._regions = regions
         self._servers = servers
+        self._witnesses = witnesses
         self._failing_probes_since = math.inf  # those of the edges, for lack of servers here
         self._edge_probes = 0
         self._edge_probed_at = -math.inf
         self.lost_pools: tuple[LostPool, ...] = ()
         self.unheld_forwards: frozenset[str] = frozenset()
-        self.expects_news = False
 
     def evaluate(self, services: Sequence[Service], status: Status, now: float) -> None:
         """`services` are those with a manual failback."""
         self._report_lost_pools(services, status, now)
         self.unheld_forwards = self._find_unheld_forwards(services, status, now)
         is_held = any(self._context.region in regions for regions in status.held.values())
-        self.expects_news = is_held or bool(self.lost_pools)
+        # A hold may then begin or end at any moment.
+        self._witnesses.is_urgent = is_held or bool(self.lost_pools)
 
     def _report_lost_pools(self, services: Sequence[Service], status: Status, now: float) -> None:
         reported_ms = {row.pool: row.since_ms for row in self.lost_pools}
@@ -78,8 +80,8 @@ class RegionFailback:
     ) -> frozenset[str]:
         """Return `Status.forwards_without_hold`.
 
-        Without Redis, a node never learns of a hold. But the edges must have set one if each of
-        their probes has found it without servers for the whole delay, and it has no sibling.
+        Without Redis and witnesses, a node never learns of a hold. But the edges must have set one if
+        each of their probes has found it without servers for the whole delay, and it has no sibling.
         """
         balancer = self._plans.plan.balancer
         if balancer is None or not services:
@@ -95,7 +97,7 @@ class RegionFailback:
         has_sibling = (self._plans.config.balancers[here].nodes or 1) > 1 or any(
             member.region == here for member in self._members.known.values()
         )
-        is_alone = not (has_sibling or self._members.is_connected)
+        is_alone = not (has_sibling or self._members.is_connected or self._witnesses.peers(now))
         seen_s = now - self._failing_probes_since - probe_gap_max_s
         return frozenset(
             service.name for service in services if is_alone and seen_s >= service.failover_delay_s

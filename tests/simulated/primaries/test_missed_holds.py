@@ -16,6 +16,7 @@ from tests.simulation.active_passive import (
     PRIMARY,
     STANDBY,
     configured,
+    cut,
     link_lost,
     set_health,
     started,
@@ -228,6 +229,18 @@ def test_a_running_region_node_without_redis_keeps_writes_from_its_recovered_ser
     assert is_served_by(cluster, "virginia")
 
 
+def test_a_region_node_that_hears_the_edges_forwards_nothing_before_a_hold(new_cluster):
+    """Without witnesses, it would assume one. But no edge holds it while they can't reach the standby."""
+    cluster = started(new_cluster)
+    cluster.kill("redis", "redis-2")
+    with cut(cluster, ["edge-1", "edge-2"], ["virginia"]):
+        cluster.wait(DECIDED_S)
+        set_health(cluster, "dublin", 503)
+        cluster.wait(SERVERS_LOST_S + DECIDED_S)
+        assert waiting(cluster) == []
+        assert not is_served_by(cluster, "virginia")
+
+
 # It does no harm
 
 
@@ -242,7 +255,7 @@ def test_a_cluster_that_restarts_as_a_whole_needs_no_operator(new_cluster, has_w
         cluster.wait(AWAY_S)
     cluster.kill(*dead)
     # Without Redis, the edges listen for longer than a request waits.
-    assert write(cluster).body == b"dublin-web-1" or dead
+    assert write(cluster).status == (503 if dead else 200)
     cluster.until(lambda: is_served_by(cluster, "dublin"), BOOT_S)
     cluster.until(lambda: dns_regions(cluster) == PRIMARY, BOOT_S)
     stays(cluster, PRIMARY, for_s=BOOT_S)

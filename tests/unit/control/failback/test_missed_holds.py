@@ -4,11 +4,34 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.control.failback.missed_holds import Knowledge, next_knowledge, possibly_held, released_by
+from gslb.control.failback.missed_holds import (
+    Knowledge,
+    first_knowledge,
+    next_knowledge,
+    possibly_held,
+    released_by,
+)
 from gslb.health.overrides import FAILBACK, Drain, ForceUp, Removal
 from tests.support.control.failback import EU, US, WWW
 
 SURE, LISTENING, IN_DOUBT = Knowledge
+
+
+@pytest.mark.parametrize(
+    ("was_in_doubt", "facts", "expected"),
+    [
+        (None, {"was_away", "is_edge"}, LISTENING),
+        (None, set(), SURE),  # an upgrade in place
+        (False, {"knew_edges"}, SURE),
+        (False, {"was_away", "knew_edges"}, IN_DOUBT),
+        (False, {"was_away", "is_edge"}, SURE),
+        (False, {"was_away"}, LISTENING),
+        (True, set(), IN_DOUBT),
+    ],
+)
+def test_what_a_node_knows_at_its_start(was_in_doubt, facts, expected):
+    flags = {name: name in facts for name in ("was_away", "knew_edges", "is_edge")}
+    assert first_knowledge(was_in_doubt=was_in_doubt, **flags) is expected
 
 
 @pytest.mark.parametrize(
