@@ -20,6 +20,7 @@ from gslb.edge.dns.answers import heads
 from gslb.edge.dns.wire import pack_address
 from gslb.http.client_address import ADDRESS_CHARS_MAX, client_key, parse_address
 from gslb.http.http2.request_layout import write_request
+from gslb.http.own_responses import error_response
 from gslb.http.request import Request
 from gslb.kubernetes.objects import _shared
 from gslb.model import Pool, Server, Sticky
@@ -47,6 +48,8 @@ CONFIGURED = {
     "gslb.config.requests.path_index._shape",
     "gslb.config.schema.match._client_condition",
     "gslb.balancer.proxy.auth.sign_on._line_pattern",
+    "gslb.balancer.proxy.auth.sign_on._removal_for",
+    "gslb.common.patterns.count_groups",
     "gslb.common.patterns.wildcard_matcher",
     "gslb.edge.dns.transfers.agreement._is_valid",  # the addresses of configured targets
     "gslb.health.checks.http._parse_ranges",
@@ -75,7 +78,7 @@ CONFIGURED = {
     "gslb.http.tls.loader._read_once",
     "gslb.http.tls.outbound._shared_context",
     "gslb.http.tls.outbound.outbound_files",
-    "gslb.config.compile.fingerprints._compared_fields",
+    "gslb.config.compile.fingerprints._serializer",
     "gslb.admin.static_files._files",
     "gslb.edge.dns.records.type_number",
     "gslb.edge.dns.dnssec.nsec._encode_bitmap",
@@ -86,7 +89,7 @@ CONFIGURED = {
     "gslb.http.chunked._one_small_chunk",
     "gslb.control.certificates.acme.models.digest_of",
     "gslb.config.files.bundle.manifest_of",
-    "gslb.config.schema.short_forms._value_types",
+    "gslb.config.schema.short_forms._value_forms",
     "gslb.edge.dns.master_file._classify_token",
 }
 
@@ -131,6 +134,9 @@ BY_CLIENTS = {
     "gslb.balancer.proxy.request_meter.network_of": lambda n: network_of(ipv6(n)),
     "gslb.http.client_address.client_key": lambda n: client_key(ipv6(n)),
     "gslb.http.client_address._parse_address": addresses,
+    "gslb.http.own_responses._body_start": lambda n: error_response(
+        400, "bad_request", long(n).decode(), b"id", b"date", close=True, to_head=False
+    ),
     "gslb.edge.dns.answers.heads": lambda n: heads(n, n, n, n),
 }
 
@@ -175,8 +181,9 @@ def test_the_longest_values_fit(name):
     cache = caches()[name]
     cache.cache_clear()
     max_size = cache.cache_parameters()["maxsize"]
-    assert held_bytes(BY_CLIENTS[name], SAMPLE) / SAMPLE * max_size < CACHE_BYTES_MAX
-    assert cache.cache_info().currsize == SAMPLE
+    count = min(SAMPLE, max_size)
+    assert held_bytes(BY_CLIENTS[name], count) / count * max_size < CACHE_BYTES_MAX
+    assert cache.cache_info().currsize == count
     cache.cache_clear()
 
 

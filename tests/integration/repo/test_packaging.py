@@ -344,7 +344,9 @@ def imported() -> set[str]:
     names = {
         name
         for path in (ROOT / "gslb").rglob("*.py")
-        for name in re.findall(r"^\s*(?:import|from)\s+(\w+)", path.read_text(), re.MULTILINE)
+        for name in re.findall(
+            r"^\s*(?:lazy )?(?:import|from)\s+(\w+)", path.read_text(), re.MULTILINE
+        )
     }
     return {normal(owner) for name in names - {"gslb"} for owner in owners.get(name, [])}
 
