@@ -6,7 +6,7 @@ import click
 
 from gslb.cli.cluster import node_urls
 from gslb.cli.options import node_options
-lazy from gslb.cli.cluster_status import show_cluster
+lazy from gslb.cli.cluster_status import show_cluster  # each takes a tenth of the time
 lazy from gslb.cli.node_status import show_node
 
 
@@ -29,7 +29,6 @@ def status(follow: bool, show_all: bool, directory: Path, node: str | None, as_j
     if node and (follow or show_all):
         raise click.UsageError("--node can't be combined with --follow or --all")
     urls = node_urls(directory, node, as_json=as_json)
-    # Importing the types of either response takes a tenth of the command's time.
     if node:
         return show_node(urls, as_json=as_json)
 

@@ -56,7 +56,7 @@ from gslb.runtime.sockets import (
 )
 lazy from gslb.control.health.prober_process import run_prober
 lazy from gslb.control.plans.geo_database_copy import has_copies
-lazy from gslb.http.tls.contexts import TlsTerminator  # a node without TLS does not load OpenSSL
+lazy from gslb.http.tls.contexts import TlsTerminator
 lazy from gslb.node.control import run_control
 lazy from gslb.node.supervisor.single_process import run_embedded  # a supervisor must not load it
 lazy from gslb.node.worker.worker import run_worker

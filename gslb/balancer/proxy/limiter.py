@@ -158,9 +158,8 @@ class Limiter:
         self._bind_metrics(counters)
 
         limited = [route for route in balancer.routes if route.limits]
-        if possible := limited_routes(balancer):
-            self._possible = possible
-            self._filter = GuardFilter(balancer.routes, lambda route: bool(route.limits))
+        if search := limited_routes(balancer):
+            self._possible, self._filter = search
         self._route_steps = {
             id(route): {
                 self._count_of(name, route): self.steps(route, [name])[0] for name in route.limits

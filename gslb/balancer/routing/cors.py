@@ -73,15 +73,13 @@ class Cors:
         self._max_age = _line("Max-Age", [f"{rule.max_age_s:.0f}"])
 
     def answer(self, request: Request) -> bytes | None:
-        """Return the `preflight_start` for a request as it came, or None if it is no preflight."""
-        asked = _asked_for(request)
-        return None if asked is None else self._start(request, *asked)
+        """Return the first lines of the response to a preflight, or None for another request.
 
-    def preflight_start(self, announced: Request) -> bytes:
-        """Return the first lines of the response to a preflight. `apply` adds the origin."""
-        return self._start(announced, announced.header(b"origin"), announced.method)
-
-    def _start(self, request: Request, origin: bytes | None, method: bytes) -> bytes:
+        `apply` adds the origin.
+        """
+        if (asked := _asked_for(request)) is None:
+            return None
+        origin, method = asked
         if not self._for_any and origin not in self._grants:
             return _PREFLIGHT_START
         # `*` wouldn't do for "all": it is no wildcard with credentials, or for Authorization.

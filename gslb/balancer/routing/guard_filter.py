@@ -9,7 +9,7 @@ not `/shop/admin`. Any path that isn't plain, or has an escape, gets the whole s
 from collections.abc import Callable, Sequence
 
 from gslb.balancer.routing.path_readings import is_literal_target
-from gslb.balancer.routing.router import Router
+from gslb.balancer.routing.router import HostTable
 from gslb.common.patterns import covering_globs
 from gslb.http.request import Request
 from gslb.model import Route
@@ -26,13 +26,13 @@ class GuardFilter:
         is_guarded: Whether a route has rules of the kind that the caller applies.
     """
 
-    __slots__ = ("_guards", "_of_guard", "_positions", "_routes", "_starts")
+    __slots__ = ("_guards", "_hosts", "_of_guard", "_positions", "_routes", "_starts")
 
     def __init__(self, routes: Sequence[Route], is_guarded: Callable[[Route], bool]) -> None:
         self._routes = routes
         self._positions = dict(zip(map(id, routes), range(len(routes)), strict=True))
-        guards = [position for position, route in enumerate(routes) if is_guarded(route)]
-        self._guards = Router([Route(hosts=routes[one].hosts) for one in guards], guards)
+        self._guards = [position for position, route in enumerate(routes) if is_guarded(route)]
+        self._hosts = HostTable([routes[one].hosts for one in self._guards])
         self._of_guard: dict[int, set[bytes]] = {}  # the results of `_literal_starts`, by position
         self._starts: dict[tuple[str, int], tuple[bytes, ...]] = {}  # by host and `id` of a route
 
@@ -54,7 +54,7 @@ class GuardFilter:
             ends_at = self._positions.get(id(own), ends_at)
 
         starts: set[bytes] = set()
-        for position in self._guards.of_host(host):
+        for position in map(self._guards.__getitem__, self._hosts.matching(host)):
             guard = self._routes[position]
             # A later guard counts only if it matches a shorter path, but not the whole one. So the
             # 404 that ends a service's routes never does. For `client`, see access.py.

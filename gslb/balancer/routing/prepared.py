@@ -10,6 +10,7 @@ the first request for it arrives.
 
 from collections.abc import Generator
 
+from gslb.balancer.routing.guard_filter import GuardFilter
 from gslb.balancer.routing.pool_services import PoolServices, distinct_routes
 from gslb.balancer.routing.possible_routes import PossibleRoutes
 from gslb.balancer.routing.request_access import RequestAccess
@@ -28,7 +29,8 @@ def prepare_routes(plan: Plan) -> Generator[None]:
     yield
     yield from _router(balancer).prepare()
     if limited := limited_routes(balancer):
-        yield from limited.prepare()
+        possible, _ = limited
+        yield from possible.prepare()
     if access := access_control(balancer, (plan.session_secret, *plan.old_session_secrets)):
         yield from access.with_guards.prepare()
 
@@ -41,10 +43,16 @@ def access_control(balancer: Balancer, secrets: tuple[bytes, ...]) -> RequestAcc
 
 
 @once_per_object
-def limited_routes(balancer: Balancer) -> PossibleRoutes | None:
+def limited_routes(balancer: Balancer) -> tuple[PossibleRoutes, GuardFilter] | None:
     """Return what finds the routes whose limits a request must pass, or None if no route has any."""
-    has_limits = any(route.limits for route in balancer.routes)
-    return PossibleRoutes(balancer.routes, lambda route: bool(route.limits)) if has_limits else None
+    routes = balancer.routes
+    if not any(map(_has_limits, routes)):
+        return None
+    return PossibleRoutes(routes, _has_limits), GuardFilter(routes, _has_limits)
+
+
+def _has_limits(route: Route) -> bool:
+    return bool(route.limits)
 
 
 @once_per_object

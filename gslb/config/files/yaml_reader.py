@@ -512,7 +512,7 @@ class _Builder:
             return text
         text = self._without_surrogates(text, line)
         self._count_text(len(text.encode()), line)
-        if not (text.isascii() or event.style) and (cause := invisible.in_plain_scalar(text)):
+        if not event.style and (cause := invisible.in_plain_scalar(text)):
             self._document.tolerate((), *cause, line)
         return text
 

@@ -391,7 +391,7 @@ class _Walk:
     def _preflight(
         self, found: ExplainedRequest, cors: Cors, announced: Request
     ) -> ExplainedRequest:
-        head = cors.preflight_start(announced) + b"\r\n"
+        head = (cors.answer(self._request) or b"") + b"\r\n"
         if edits := own_response_edits(self._edits_for_all):
             head = edits.apply(head, self._variables(self._request))
         head = cors.apply(self._request, head)

@@ -47,7 +47,7 @@ class _Sample(NamedTuple):
 _ANSWERS = attrgetter("answers")
 
 
-class BacklogLimiter:
+class TemporaryLimiter:
     """Computes the temporary limit of one server. Times are monotonic seconds.
 
     Attributes:

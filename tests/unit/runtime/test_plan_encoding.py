@@ -28,7 +28,10 @@ def test_no_step_decodes_more_than_a_few_routes():
         plan = plan_with(Route("web", path=f"/{number}") for number in range(count))
         on_trial = replace(plan_with([]), reference_rules={"www": plan.balancer})
         messages = encode_plan(plan), encode_plan(on_trial)
-        return [max(lines_of_steps(decode_plan(one), ("dataclasses",))[0]) for one in messages]
+        return [
+            max(lines_of_steps(decode_plan(one), ("dataclasses", "gslb.model"))[0])
+            for one in messages
+        ]
 
     assert longest_step(20 * PARTS_PER_STEP) == longest_step(PARTS_PER_STEP)
 

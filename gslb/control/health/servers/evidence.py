@@ -9,7 +9,7 @@ from gslb.health.check import ProbeResult
 from gslb.health.checks.http import HTTPS_REDIRECT
 from gslb.health.passive.busy_pool import BusyPool, Totals
 from gslb.health.passive.load_shedding import LoadShedder
-from gslb.health.passive.temporary_limit import BacklogLimiter
+from gslb.health.passive.temporary_limit import TemporaryLimiter
 from gslb.health.primaries import Role
 from gslb.health.server_verdict import PoolHistory, is_unanswered
 from gslb.health.tracker import Tracker
@@ -67,7 +67,7 @@ class WatchedServer:
     was_refused: bool = False
     has_restarted: bool = False
     shedder: LoadShedder = field(default_factory=LoadShedder)
-    limiter: BacklogLimiter | None = None
+    limiter: TemporaryLimiter | None = None
     is_timing_out: bool = False
     has_timed_out: bool = False
     is_reachable: bool = False

@@ -10,7 +10,7 @@ from gslb.control.health.servers.evidence import WatchedPool, WatchedServer
 from gslb.control.health.servers.states import checked_state
 from gslb.control.health.servers.targets import check_url, is_checked_directly
 from gslb.health.checks.tcp import TcpCheck
-from gslb.health.passive.temporary_limit import BacklogLimiter
+from gslb.health.passive.temporary_limit import TemporaryLimiter
 from gslb.health.primaries import Role
 from gslb.health.tracker import Tracker
 from gslb.model import Balancer, Plan, Pool, Server, Spillover, State
@@ -100,7 +100,7 @@ def watch_server(
     if old is not None and old.check_settings == check_settings and old.address == address:
         old.health = health
         old.is_strict = is_strict
-        old.limiter = (old.limiter or BacklogLimiter()) if may_limit else None
+        old.limiter = (old.limiter or TemporaryLimiter()) if may_limit else None
         return old
 
     past = _past_of(old, address) if restored is None else restored.past_of(key, address)
@@ -125,7 +125,7 @@ def watch_server(
         has_passed=past.has_passed,
         accepts=past.has_passed,
         role=role,
-        limiter=BacklogLimiter() if may_limit else None,
+        limiter=TemporaryLimiter() if may_limit else None,
     )
 
 

@@ -42,7 +42,7 @@ def test_no_request_builds_an_index_after_the_preparation(monkeypatch):
         request = Request(b"GET", "a.test", target, b"", b"")
         assert router.Router(routes, routes).choose(request) in routes
         rules, closing = access_control(plan.balancer, (b"",)).with_guards.rules(OPEN, request)
-        limited = limited_routes(plan.balancer).likely(OPEN, request)
+        limited = limited_routes(plan.balancer)[0].likely(OPEN, request)
         assert (closing, limited) == ((None, [LIMITED]) if b"LOGIN" in target else (CLOSED, []))
         assert OPEN in rules
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gslb.health.passive.temporary_limit import BacklogLimiter
+from gslb.health.passive.temporary_limit import TemporaryLimiter
 
 CHECK_INTERVAL_S = 2
 
@@ -11,7 +11,7 @@ class Timeline:
     """A server that is checked every two seconds."""
 
     def __init__(self):
-        self.limiter = BacklogLimiter()
+        self.limiter = TemporaryLimiter()
         self.now = 100.0
         self.answers = 0
 
