@@ -32,6 +32,7 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.link import Link, report_failures, request_link, unpack, watch_channel
 from gslb.runtime.messages import (
     BULK,
+    FoundSessions,
     FullStatus,
     Hello,
     Message,
@@ -218,6 +219,10 @@ class Worker:
         If the inbox is full, the message is dropped. Control is then asked to send everything
         again, once the inbox is empty.
         """
+        # A request waits only a moment for this answer, so it must overtake a Plan that is being prepared.
+        if isinstance(message, FoundSessions) and self._swap_lock.locked():
+            self.plane.take(message)
+            return
         try:
             self._inbox.put_nowait(message)
         except asyncio.QueueFull:

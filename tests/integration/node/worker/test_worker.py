@@ -13,7 +13,7 @@ from gslb.node.worker import worker as worker_module
 from gslb.node.worker.data_plane import DataPlane
 from gslb.node.worker.worker import Worker
 from gslb.runtime.link import Link, report_failures
-from gslb.runtime.messages import FailedTasks, FullStatus, Hello, StatusChange
+from gslb.runtime.messages import FailedTasks, FoundSessions, FullStatus, Hello, StatusChange
 from gslb.runtime.plan_encoding import encode_plan
 from gslb.runtime.shared_memory import DNS, PLAN_GENERATION, READY, STATUS_NUMBER, Scoreboard
 from tests.support.clocks.async_wait import until
@@ -182,3 +182,25 @@ async def test_stop_drains_and_closes_the_data_plane(pair):
         await pair.worker.stopped()
     assert pair.plane.drained
     assert pair.plane.closed
+
+
+async def test_the_answer_to_a_lookup_does_not_wait_for_a_plan_that_is_being_prepared(pair):
+    control, _ = await pair.link()
+    control.send(plan(1))
+    control.send(FullStatus(1, Status(1)))
+    await until(lambda: pair.header[READY])
+    taken, steps = [], []
+
+    def prepare(_):
+        while not taken:
+            steps.append(None)
+            yield
+
+    pair.plane.prepare, pair.plane.take = prepare, taken.append
+    control.send(plan(2))
+    await until(lambda: steps)
+    control.send(FoundSessions("web", ()))
+    try:
+        await until(lambda: pair.header[PLAN_GENERATION] == 2)
+    finally:
+        taken.append(None)
