@@ -5,6 +5,7 @@ import math
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
+from typing import NamedTuple
 
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json, json_fields
@@ -36,6 +37,14 @@ LISTEN_MAX_S = 10.0  # the supervisor allows twice that for a start
 MARK_INTERVAL_S = 5.0  # see `_remember`
 
 log = logging.getLogger("gslb.control")
+
+
+class _ProbeCounts(NamedTuple):
+    """The totals of the edges' probes at the last one that said that this region is held."""
+
+    held: int = 0
+    not_held: int = 0
+    at: float = -math.inf
 
 
 class CatchUp:
@@ -72,6 +81,7 @@ class CatchUp:
         stamps = (one.stamp for one in overrides.overrides.entries.values())
         self._restored_stamp = max(stamps, default=NO_EPOCH)
         self._released: set[str] = set()
+        self._probes = _ProbeCounts()
         self.knowledge = Knowledge.LISTENING
         self.start_wait: StartWait | None = None
         self.possibly_held: Mapping[str, tuple[str, ...]] = {}
@@ -91,9 +101,11 @@ class CatchUp:
         saved = self._saved
         # No edge holds a region for an absence that is shorter than the delay.
         delay_s = min(service.failover_delay_s for service in self._services)
+        was_away = self._is_cold_start and self._away_s >= delay_s
+        self._released = set(saved.released if saved and not was_away else ())
         return first_knowledge(
             was_in_doubt=None if saved is None else saved.is_in_doubt,
-            was_away=self._is_cold_start and self._away_s >= delay_s,
+            was_away=was_away,
             knew_edges=bool(self._awaited_edges()),
             is_edge=not self._context.region,
         )
@@ -179,16 +191,19 @@ class CatchUp:
         self.start_wait = StartWait(until) if must_wait else None
 
     def _is_cleared_by_probes(self, now: float) -> bool:
-        """Whether an edge's probes have said that this region isn't held, and none has objected.
+        """Whether an edge's probes have said that this region isn't held, and none has lately objected.
 
         So a node that reaches neither Redis nor a witness still serves the clients that the edges
         send it. Probes aren't signed, so they can end a doubt, but never begin a hold.
         """
-        if now - self._started_at < self._plans.config.probe.interval_s + PROBE_LAG_S:
-            return False  # not every edge has had its turn
         rows, slots = self._context.scoreboard.counters, self._plans.series.slots
         count = partial(total, rows, slots, "gslb_http_edge_probe_holds_total")
-        return bool(count(held="false")) and not count(held="true")
+        held, not_held = count(held="true"), count(held="false")
+        if held != self._probes.held:
+            self._probes = _ProbeCounts(held, not_held, now)
+        round_s = self._plans.config.probe.interval_s + PROBE_LAG_S  # every edge has had its turn
+        is_unopposed = now - max(self._probes.at, self._started_at) >= round_s
+        return is_unopposed and not_held > self._probes.not_held
 
     def _has_clients(self, status: Status) -> bool:
         here = self._context.region
@@ -231,7 +246,7 @@ class CatchUp:
             if self._plans.config.edges or not self._members.knows_enough(now):
                 edges |= self._awaited_edges()
             new = SavedContact(tuple(sorted(edges)))
-        misses_edge = not (new.is_in_doubt or peers.keys() >= set(new.edges))
+        misses_edge = not peers.keys() >= set(new.edges)
         if new != self._saved or (misses_edge and now - self._saved_at >= MARK_INTERVAL_S):
             self._saved = new
             self.save()
@@ -246,4 +261,3 @@ class CatchUp:
     def _restore(self, document: JsonObject) -> None:
         if document:
             self._saved, self._away_s = from_json(SavedContact, document), age_s(document)
-            self._released = set(self._saved.released)

@@ -165,6 +165,26 @@ def test_a_node_that_was_without_redis_does_not_vouch_before_it_has_listened(new
     assert writes == []
 
 
+def test_an_undrain_outlasts_a_restart_but_not_the_next_absence(new_cluster):
+    """The nodes stay in doubt about a second service, whose primary is Virginia."""
+    order = ["virginia", "dublin"]
+    other = {"regions": order, "steering": [{"failover": {"order": order}}], "failback": "manual"}
+    service = {"failover_delay": "25s"}
+    cluster = started(new_cluster, service=service, other_services={"blog.example.com": other})
+    with cluster.power_off("virginia"):
+        with cluster.power_off("dublin"):
+            cluster.wait(30)
+        cluster.wait(BOOT_S)
+        cluster.output("undrain", "dublin")
+        cluster.wait(30)
+        cluster.kill("dublin")
+        cluster.start("dublin")
+        assert write(cluster).body == b"dublin-web-1"
+        with cluster.power_off("dublin"):
+            cluster.wait(30)
+        assert_dublins_site_refuses(cluster)
+
+
 def test_tcp_clients_and_secondaries_do_not_get_the_primary_either(new_cluster):
     cluster = configured(new_cluster, has_witness=False)
     secondaries = [{"addresses": [address("clients")]}]
@@ -296,6 +316,8 @@ def test_without_redis_and_witnesses_a_region_node_believes_the_probes(new_clust
     assert write(cluster).status == (503 if is_drained else 200)
     cluster.wait(BOOT_S)
     assert write(cluster).status == (503 if is_drained else 200)
+    cluster.output("undrain", "dublin", on="edge-2")
+    cluster.until(lambda: is_served_by(cluster, "dublin"), BOOT_S)
 
 
 def test_an_edge_that_returns_while_the_other_is_dead_asks_a_region_node(new_cluster):
