@@ -77,6 +77,10 @@ class TemporaryLimiter:
         """
         self._count(now, answers)
         if has_passed:
+            # A server that passes while it holds much of its allowance has no queue: it keeps these
+            # requests on purpose, like long polls. So let it have more.
+            if self.limit and self.limit.requests - held <= self._allowance / 2:
+                self._allowance *= 2
             self._usual = TemporaryLimit(held, now)
         if has_timed_out:
             self._until = now + HOLD_S

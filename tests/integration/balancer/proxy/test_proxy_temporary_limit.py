@@ -239,3 +239,14 @@ async def test_new_streams_do_not_use_up_the_limit(node_with, path, fields, stat
     for server in node.servers:
         await server.stop()
     await until(lambda: node.load == (0, 0))
+
+
+async def test_requests_that_end_after_the_limit_are_no_longer_counted(node_with):
+    node = await node_with()
+    for worker in node.workers:
+        list(worker.proxy.pools["web"].publish_loads(0.0))
+    node.limit(5)
+    readers = await node.hold(2)
+    node.limit(None)
+    assert await node.answer(readers) == [200] * 2
+    await until(lambda: node.load == (0, 0))

@@ -115,3 +115,11 @@ def test_checks_in_quick_succession_do_not_inflate_the_rate():
         server.now + 0.01, server.answers + 3, 2, has_passed=False, has_timed_out=True
     )
     assert server.limit == 152
+
+
+def test_the_limit_soon_makes_room_for_long_polls_while_the_checks_pass():
+    """After one timeout, a failover brings 1,500 polls that the server simply holds."""
+    server = Timeline().play(40, per_s=2, held=60).play(2, per_s=2, held=60, check="times out")
+    for _ in range(4):
+        server.play(2, per_s=2, held=server.limit)
+    assert server.limit > 1560
