@@ -18,6 +18,10 @@ the server's queue, so for a few seconds, one node may get all answers. If that 
 node would soon allow the whole 30 s. So a limit rises only by a rate that has lasted for as many answers
 as the limit has allowed, which is one pass through the server's queue.
 
+A check may also time out because it, or the database, is a little slow. Long polls would then fill the
+limit although they are in no queue. So a server with a limit also gets long checks, and one that passes
+renews what it may hold.
+
 Clients that wait for less than BACKLOG_S still give up. load_shedding.py ends that kind of overload.
 """
 
@@ -54,14 +58,19 @@ class TemporaryLimiter:
         limit: None while the server has none.
     """
 
-    __slots__ = ("_allowance", "_samples", "_until", "_usual", "limit")
+    __slots__ = ("_allowance", "_has_passed_late", "_samples", "_until", "_usual", "limit")
 
     def __init__(self) -> None:
         self.limit: TemporaryLimit | None = None
         self._usual: TemporaryLimit | None = None  # what it held at its last passed check
         self._allowance = 0  # how many more it may hold
         self._until = -math.inf
+        self._has_passed_late = False
         self._samples: list[_Sample] = []  # of the last RECENT_S, or the last two
+
+    def record_late_pass(self) -> None:
+        """Note that a check with a longer timeout has passed. It counts with the next regular one."""
+        self._has_passed_late = True
 
     def record_check(
         self, now: float, answers: int, held: int, *, has_passed: bool, has_timed_out: bool
@@ -76,12 +85,12 @@ class TemporaryLimiter:
             has_timed_out: Whether it has timed out.
         """
         self._count(now, answers)
-        if has_passed:
-            # A server that passes while it holds much of its allowance has no queue: it keeps these
-            # requests on purpose, like long polls. So let it have more.
-            if self.limit and self.limit.requests - held <= self._allowance / 2:
-                self._allowance *= 2
-            self._usual = TemporaryLimit(held, now)
+        # A server that passes while it holds much of its allowance has no queue: it keeps these
+        # requests on purpose, like long polls. So let it have more.
+        if has_passed and self.limit and self.limit.requests - held <= self._allowance / 2:
+            self._allowance *= 2
+        if has_passed or self._has_passed_late:
+            self._usual, self._has_passed_late = TemporaryLimit(held, now), False
         if has_timed_out:
             self._until = now + HOLD_S
 

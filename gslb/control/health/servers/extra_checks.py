@@ -22,11 +22,14 @@ class ExtraChecks(NamedTuple):
             whether it is only slower than its `timeout`: see LONG_CHECK_S.
         is_patient_due: It gets a patient check, which shows how the check of a server that seems to
             work would end: see health/passive/busy_pool.py.
+        is_queue_check_due: It gets a long check of its own, unless that is running. This shows
+            whether its requests wait in a queue: see health/passive/temporary_limit.py.
     """
 
     neighbour: ServerKey | None = None
     is_long_due: bool = False
     is_patient_due: bool = False
+    is_queue_check_due: bool = False
 
 
 def take_extra_checks(
@@ -53,7 +56,8 @@ def take_extra_checks(
     is_patient_due = not has_patient_check and pool.busy.take_patient_check(
         name, now, is_last=is_last, long_check_passed_at=pool.long_check_passed_at
     )
-    return ExtraChecks(neighbour, is_long_due, is_patient_due)
+    is_limited = server.limiter is not None and server.limiter.limit is not None
+    return ExtraChecks(neighbour, is_long_due, is_patient_due, is_limited)
 
 
 def take_down_servers(pool: WatchedPool) -> set[str]:

@@ -11,12 +11,15 @@ from gslb.control.health.probes import Probes
 from gslb.control.health.servers.evidence import WatchedPool, WatchedServer
 from gslb.control.health.servers.extra_checks import ExtraChecks
 from gslb.health.passive.busy_pool import PATIENT_CHECK_S
+from gslb.health.passive.temporary_limit import TemporaryLimiter
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.server_verdict import LONG_CHECK_S
 
+type _Owner = WatchedPool | WatchedServer | TemporaryLimiter
+
 
 class ExtraProbes:
-    """Runs at most one long check for each pool, and one patient check for each server.
+    """Runs at most one long check for each pool, and one patient and one queue check for each server.
 
     Attributes:
         targets: Those of the regular checks, by `pool/server id`.
@@ -25,9 +28,9 @@ class ExtraProbes:
     def __init__(self, probes: Probes) -> None:
         self._probes = probes
         self.targets: Mapping[Hashable, ProbeTarget] = {}
-        self._tasks: dict[WatchedPool | WatchedServer, asyncio.Task[None]] = {}
+        self._tasks: dict[_Owner, asyncio.Task[None]] = {}
 
-    def is_running(self, owner: WatchedPool | WatchedServer) -> bool:
+    def is_running(self, owner: _Owner) -> bool:
         return owner in self._tasks and not self._tasks[owner].done()
 
     def send(self, checks: ExtraChecks, server: WatchedServer, pool: WatchedPool) -> None:
@@ -39,15 +42,17 @@ class ExtraProbes:
         if checks.is_patient_due:
             check = self._patient_check(target, server, pool)
             self._start(server, f"a patient check of {server.key}", check)
+        limiter = server.limiter
+        if checks.is_queue_check_due and limiter and not self.is_running(limiter):
+            check = self._queue_check(target, limiter)
+            self._start(limiter, f"a queue check of {server.key}", check)
 
     def cancel(self, server: WatchedServer) -> None:
         """End a server's patient check, whose result would be outdated."""
         if (task := self._tasks.pop(server, None)) is not None:
             task.cancel()
 
-    def _start(
-        self, owner: WatchedPool | WatchedServer, name: str, check: Coroutine[Any, Any, None]
-    ) -> None:
+    def _start(self, owner: _Owner, name: str, check: Coroutine[Any, Any, None]) -> None:
         def forget(task: asyncio.Task[None]) -> None:
             if self._tasks.get(owner) is task:
                 del self._tasks[owner]
@@ -56,8 +61,15 @@ class ExtraProbes:
         self._tasks[owner].add_done_callback(forget)
 
     async def _long_check(self, target: ProbeTarget, pool: WatchedPool) -> None:
-        if (await self._probes.probe_once(replace(target, timeout_s=LONG_CHECK_S))).ok:
+        if await self._passes_late(target):
             pool.long_check_passed_at = time.monotonic()
+
+    async def _queue_check(self, target: ProbeTarget, limiter: TemporaryLimiter) -> None:
+        if await self._passes_late(target):
+            limiter.record_late_pass()
+
+    async def _passes_late(self, target: ProbeTarget) -> bool:
+        return (await self._probes.probe_once(replace(target, timeout_s=LONG_CHECK_S))).ok
 
     async def _patient_check(
         self, target: ProbeTarget, server: WatchedServer, pool: WatchedPool

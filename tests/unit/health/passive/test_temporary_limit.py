@@ -123,3 +123,15 @@ def test_the_limit_soon_makes_room_for_long_polls_while_the_checks_pass():
     for _ in range(4):
         server.play(2, per_s=2, held=server.limit)
     assert server.limit > 1560
+
+
+@pytest.mark.parametrize("passes_late", [True, False])
+def test_a_check_that_passes_late_shows_that_the_requests_are_in_no_queue(passes_late):
+    """The check is slower than its timeout, while long polls arrive."""
+    server = Timeline().play(40, per_s=2, held=60).play(2, per_s=2, held=60, check="times out")
+    assert server.limit == 120
+    for _ in range(3):
+        if passes_late:
+            server.limiter.record_late_pass()
+        server.play(2, per_s=2, held=server.limit, check="times out")
+    assert server.limit == (300 if passes_late else 120)
