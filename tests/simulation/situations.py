@@ -236,5 +236,6 @@ def answered_share(control: Disturbance, trace: Trace) -> float:
 def is_expected(row: Situation, share: float) -> bool:
     """Whether the verdict of a row follows from the `answered_share` of its control."""
     shares = {Verdict.STAY: (0.95, 1), Verdict.AVOID: (0.95, 1), Verdict.EJECT: (0.5, 0.8)}
+    shares[Verdict.RECOVER] = 0, 0.8  # the first pages of a peak are answered in any case
     low, high = shares.get(row.verdict, (0, 0.5))
     return low <= share <= high
