@@ -20,11 +20,13 @@ TARGET = f"{NEAREST}@dublin"
 WAIT_MAX_S = RESTART_TIMEOUT_S + FAILOVER_DELAY_S + FAILOVER_LAG_S
 
 
-def started(new_cluster, second_pool=None, routes=None, **size):
+def started(new_cluster, second_pool=None, routes=None, *, has_witness=True, **size):
     """Start a cluster. Dublin's pool `other` has `routes`, or one with the match `second_pool`."""
     cluster = new_cluster(edge_count=2, store_count=2, servers_per_region=1, **size)
     configure(cluster, steering=["failover"], failback="manual", frontdoor={"mode": "proxy"})
     share_cookie_key(cluster)
+    if not has_witness:
+        cluster.file("gslb.yaml").update("probe", witnesses=[])
     if second_pool:
         routes = [{"match": second_pool, "pool": "other"}, {"pool": "web"}]
     if routes:
@@ -207,10 +209,10 @@ def test_a_lost_pool_pages_only_if_a_route_has_none_left(new_cluster, other_rout
     [({}, True), ({"nodes_per_region": 2}, False), ({"second_pool": {"host": "b.example"}}, False)],
     ids=["alone", "sibling", "region_is_up"],
 )
-def test_without_redis_a_node_forwards_only_if_edges_must_have_moved(
+def test_without_redis_and_witnesses_a_node_forwards_only_if_edges_must_have_moved(
     new_cluster, options, is_forwarded
 ):
-    cluster = started(new_cluster, **options)
+    cluster = started(new_cluster, has_witness=False, **options)
     cluster.kill("redis", "redis-2", "dublin-web-1")
     cluster.wait(0.1)
     write = post(cluster)
