@@ -121,7 +121,7 @@ def wait_until_serving(cluster: Cluster) -> None:
         cluster.raise_crashes()
         return cluster.get("dublin").status < 500
 
-    cluster.until(is_serving, within_s=5)
+    cluster.until(is_serving, within_s=7)  # with a manual failback, a node first listens for 5 s
 
 
 # Commands

@@ -130,8 +130,10 @@ def test_with_manual_failback_a_region_waits_for_the_operator(new_cluster):
     assert destinations(cluster) == {"virginia"}
 
     cluster.output("undrain", "dublin")
-    assert destinations(cluster) == {"dublin"}
+    # Its node hears of that through the witness, and then stops reporting that it drains.
+    cluster.until(lambda: destinations(cluster) == {"dublin"}, within_s=5)
     cluster.until(lambda: alert not in cluster.alerts(), within_s=10, poll_s=1)
+    assert destinations(cluster) == {"dublin"}
 
 
 def test_a_lone_edge_uses_when_all_down_if_the_regions_respond_with_503(new_cluster):
