@@ -227,6 +227,10 @@ async def test_new_streams_do_not_use_up_the_limit(node_with, path, fields, stat
     for _ in range(3):
         assert await outcome(await node.send(path, fields)) == status
     node.limit(3 + 2)
+    # The clock may stand still, and a stream from the moment of the check counts as an old one.
+    clock = node.workers[0].proxy.runtime.clock
+    passed_at = clock()
+    await until(lambda: clock() > passed_at)
     for _ in range(6):
         assert await outcome(await node.send(path, fields)) == status
     await until(lambda: node.load == (9, 3))
