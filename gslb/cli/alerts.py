@@ -15,7 +15,7 @@ from gslb.common.text import quoted
 from gslb.control.alerts.api import AlertTestResponse, SilenceResponse
 from gslb.control.alerts.models import AlertsResponse, ReceiverCounters
 
-TEST_TIMEOUT_S = 15.0  # longer than a node waits for a receiver
+TEST_TIMEOUT_S = 65.0  # longer than a node waits for a mail server
 
 
 @click.group(invoke_without_command=True)

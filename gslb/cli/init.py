@@ -170,7 +170,7 @@ host_options = together(
     default="",
     envvar="GSLB_ALERTS",
     metavar="URL",
-    help="Where alerts go: a webhook, such as one of Slack, or an integration key of PagerDuty "
+    help="Where alerts go: a webhook, such as one of Slack or Teams, or an integration key of PagerDuty "
     "[default: $GSLB_ALERTS].",
 )
 @click.option(

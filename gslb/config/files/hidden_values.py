@@ -22,7 +22,15 @@ _BY_NAME = frozenset(
 _FIELDS = frozenset({"add", "headers", "query", "set"})  # of requests and responses
 _SECRET_KEYS = frozenset(
     {"pagerduty", "password", "secret", "token"}
-    | {"alertmanager", "limits_redis", "redis", "sessions_redis", "slack", "webhook"}  # URLs
+    | {
+        "alertmanager",
+        "limits_redis",
+        "redis",
+        "sessions_redis",
+        "slack",
+        "teams",
+        "webhook",
+    }  # URLs
     | {"body", "command", "exec", "send"}
     | _FIELDS
 )

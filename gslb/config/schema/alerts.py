@@ -89,7 +89,7 @@ class EmailSection(Section):
 class ReceiverSection(Section):
     """A receiver of notifications.
 
-    A receiver has exactly one of `webhook`, `exec`, `email`, `slack`, `pagerduty` and
+    A receiver has exactly one of `webhook`, `exec`, `email`, `slack`, `teams`, `pagerduty` and
     `alertmanager`.
     """
 
@@ -109,6 +109,9 @@ class ReceiverSection(Section):
     )
     email: EmailSection | None = Field(None, description="notification by mail")
     slack: SlackUrl = Field(None, repr=False, description="the URL of an incoming webhook of Slack")
+    teams: SlackUrl = Field(
+        None, repr=False, description="the URL of a webhook of Microsoft Teams, from its Workflows"
+    )
     pagerduty: ExactSecret = Field(
         None, repr=False, description="the integration key of a PagerDuty service (Events API v2)"
     )
@@ -135,11 +138,12 @@ class ReceiverSection(Section):
             self.exec,
             self.email,
             self.slack,
+            self.teams,
             self.pagerduty,
             self.alertmanager,
         )
         if sum(channel is not None for channel in channels) != 1:
-            remedy = "write one of webhook, exec, email, slack, pagerduty and alertmanager"
+            remedy = "write one of webhook, exec, email, slack, teams, pagerduty and alertmanager"
             raise refusal("a receiver needs exactly one way to send", remedy)
         check_authorization(self.alertmanager or [self.webhook or ""], self.token)
         return self

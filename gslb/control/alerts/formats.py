@@ -1,10 +1,12 @@
-"""Formats notifications for Slack, PagerDuty and Alertmanager.
+"""Formats notifications for Slack, Microsoft Teams, PagerDuty and Alertmanager.
 
 The results stay within the limits of these services, and contain no markup. The texts of a
 notification may come from a hostile server.
 """
 
-from gslb.common.json_documents import JsonObject
+from dataclasses import replace
+
+from gslb.common.json_documents import JsonObject, dumps
 from gslb.common.text import one_line
 from gslb.control.alerts.models import AlertEvent, Notification
 from gslb.model.units import iso_time
@@ -12,6 +14,8 @@ from gslb.model.units import iso_time
 # The severity of each level in PagerDuty and Alertmanager.
 SEVERITIES = {"page": "critical", "ticket": "warning"}
 SLACK_MAX = 4000  # characters; Slack splits a longer text, even within an escape
+TEAMS_MAX_BYTES = 24_000  # of the alerts in a card; Teams refuses a message of more than 28 KB
+TEAMS_LINE_MAX = 1500  # characters, each of which takes up to 12 bytes in JSON
 SUMMARY_MAX = 1024  # PagerDuty refuses a longer summary
 DETAIL_MAX = 255
 LINK_S = 900  # the time around an alert's beginning that its link shows
@@ -35,18 +39,62 @@ def slack(notification: Notification) -> JsonObject:
     Slack's control sequences, such as <!channel>, need a "<", which is escaped. Links are shown,
     but Slack doesn't open them.
     """
-    lines = [f"gslb {notification.cluster}, from {notification.node}"]
+    lines = [_title(notification)]
     lines += [line(alert) for alert in notification.alerts]
     text = ""
     remaining = len(lines)
     for text_line in lines:
         escaped = one_line(text_line).translate(_ENTITIES) + "\n"
         if len(text) + len(escaped) > SLACK_MAX - 50:
-            text += f"and {remaining} more: see gslb alerts"
+            text += _more(remaining)
             break
         text += escaped
         remaining -= 1
     return {"text": text.rstrip(), "mrkdwn": False, "unfurl_links": False, "unfurl_media": False}
+
+
+def teams(notification: Notification) -> JsonObject:
+    """Return the body for a webhook of Teams: an Adaptive Card with as many alerts as fit.
+
+    The envelope is that of "Send Adaptive Cards using an Incoming Webhook" in Microsoft's documents.
+    A workflow responds with 202 before it reads the body, so a mistake here would go unnoticed.
+    """
+    blocks = [_plain_text(_title(notification), weight="Bolder")]
+    size = 0
+    for shown, alert in enumerate(notification.alerts):
+        firing_color = "Attention" if alert.level == "page" else "Warning"
+        color = "Good" if alert.status == "resolved" else firing_color
+        text = line(replace(alert, link=""))[:TEAMS_LINE_MAX]
+        block = _plain_text(text, alert.link, color=color)
+        size += len(dumps(block))
+        if size > TEAMS_MAX_BYTES:
+            blocks.append(_plain_text(_more(len(notification.alerts) - shown)))
+            break
+        blocks.append(block)
+    card = {
+        "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
+        "type": "AdaptiveCard",
+        "version": "1.2",
+        "body": blocks,
+        "msteams": {"width": "Full"},
+    }
+    kind = "application/vnd.microsoft.card.adaptive"
+    return {
+        "type": "message",
+        "attachments": [{"contentType": kind, "contentUrl": None, "content": card}],
+    }
+
+
+def _plain_text(text: str, url: str = "", **style: str) -> JsonObject:
+    """Return a paragraph of a card, followed by a link to the dashboard if there is a `url`.
+
+    Unlike a TextBlock, a TextRun shows Markdown as it is written.
+    """
+    runs: list[JsonObject] = [{"type": "TextRun", "text": text, **style}]
+    if url:
+        action = {"type": "Action.OpenUrl", "url": url}
+        runs.append({"type": "TextRun", "text": " Dashboard", "selectAction": action})
+    return {"type": "RichTextBlock", "inlines": runs}
 
 
 def pagerduty(notification: Notification, key: str) -> list[JsonObject]:
@@ -120,6 +168,14 @@ def line(alert: AlertEvent) -> str:
     if alert.link:
         text += f" {alert.link}"
     return one_line(text)
+
+
+def _title(notification: Notification) -> str:
+    return f"gslb {notification.cluster}, from {notification.node}"
+
+
+def _more(count: int) -> str:
+    return f"and {count} more: see gslb alerts"
 
 
 def _details(alert: AlertEvent) -> dict[str, str]:

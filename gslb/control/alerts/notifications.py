@@ -9,9 +9,10 @@ import asyncio
 import logging
 import math
 import re
+import secrets
 import time
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from hashlib import sha256
 from http import HTTPStatus
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
@@ -34,8 +35,10 @@ SLOW_TIMEOUT_S = 25.0
 PAUSES_S = (1.0, 3.0, 8.0, *[15.0] * 8, 30.0, 30.0, 60.0)
 # The same after refusals. A proxy may respond with 404 only while the receiver behind it restarts.
 REFUSED_PAUSES_S = (15.0, 15.0, 60.0, 60.0, 300.0)
-# A maintenance page may name an hour in Retry-After. If it is longer than this, pages don't wait for it.
-PAGE_RETRY_AFTER_MAX_S = 300.0
+# A maintenance page may name an hour in Retry-After. Pages wait for at most this time.
+PAGE_RETRY_AFTER_MAX_S = 60.0
+# A mail server may take minutes (mail.py). After this time, that is a problem, and a test gives up.
+SLOW_MAIL_S = 60.0
 DEFERRED_PAUSE_S = 25.0  # between the retries of a mail for recipients that are deferred
 FAILURES_MAX = 3  # so many failures in a row are a problem
 SECRET_MIN = 6  # characters; a shorter secret could occur in any text, and isn't redacted
@@ -88,6 +91,8 @@ class AlertReceiver:
         self._deferred: dict[_Key, tuple[AlertEvent, tuple[str, ...]]] = {}
         self._deferred_until = -math.inf
         self._refused: mail.Refusals = {}  # the recipients whose last mail was refused
+        # A random text for each alert, from its first mail until nobody lacks it.
+        self._mail_ids: dict[_Key, str] = {}
 
     def offer(self, due: Sequence[AlertEvent], current: Iterable[AlertEvent] = ()) -> None:
         """Replace the alerts to send, without waiting.
@@ -103,6 +108,9 @@ class AlertReceiver:
         if self._deferred:
             keys = map(_key, current)
             self._deferred = {key: self._deferred[key] for key in keys if key in self._deferred}
+        if self._mail_ids:
+            unsent = {*map(_key, due), *self._deferred}
+            self._mail_ids = {key: one for key, one in self._mail_ids.items() if key in unsent}
         if not due:
             self._failures = self._refusals = 0
             self._retry_at = -math.inf
@@ -178,10 +186,7 @@ class AlertReceiver:
             self._refusals = self._refusals + 1 if is_refusal else 0
 
         self._tickets_quiet_until = now + error.retry_after_s
-        is_long = error.retry_after_s > PAGE_RETRY_AFTER_MAX_S
-        self._quiet_until = now + (
-            PAUSES_S[-1] if is_long else max(error.retry_after_s, PAUSES_S[0])
-        )
+        self._quiet_until = now + max(PAUSES_S[0], min(error.retry_after_s, PAGE_RETRY_AFTER_MAX_S))
         if error.status == HTTPStatus.TOO_MANY_REQUESTS:  # PagerDuty sends no Retry-After
             self._quiet_until = max(self._quiet_until, self._retry_at)
         if is_refusal or error.retry_after_s > PAUSES_S[-1] or self._failures >= FAILURES_MAX:
@@ -190,11 +195,12 @@ class AlertReceiver:
     async def deliver(self, notification: Notification) -> str:
         """Send a test now, and only once. Return the new `error`."""
         began = time.monotonic()
+        timeout_s = SLOW_MAIL_S if self.settings.email else TIMEOUT_S
         try:
-            async with asyncio.timeout(TIMEOUT_S + 1):  # a mail has that time for each reply
+            async with asyncio.timeout(timeout_s + 1):
                 has_failed = await self._send(notification) is not None
         except TimeoutError:
-            self.error, has_failed = f"timed out after {TIMEOUT_S:g} s", True
+            self.error, has_failed = f"timed out after {timeout_s:g} s", True
         if has_failed:
             self.failed_at = began
         else:
@@ -245,9 +251,11 @@ class AlertReceiver:
         """Send a notification, and return a warning, or "" after a full success."""
         settings = self.settings
         if settings.email is not None:
-            return await self._mail(settings.email, notification, recipients or settings.email.to)
+            return await self._mail(settings.email, notification, recipients)
         if settings.slack is not None:
             return await self._call(settings.slack, formats.slack(notification))
+        if settings.teams is not None:
+            return await self._call(settings.teams, formats.teams(notification))
         if settings.pagerduty is not None:
             [event] = formats.pagerduty(notification, settings.pagerduty)
             return await self._call(settings.pagerduty_url, event)
@@ -298,15 +306,24 @@ class AlertReceiver:
         return "; ".join(errors)
 
     async def _mail(
-        self, settings: EmailSection, notification: Notification, recipients: Sequence[str]
+        self, settings: EmailSection, notification: Notification, deferred: Sequence[str]
     ) -> str:
-        # A thread can't be cancelled. If we stopped waiting, it would deliver a copy of each retry.
-        send = partial(mail.send, settings, self.settings.ca, notification, recipients)
+        """Mail a notification to the `deferred` recipients, or else to all."""
+        recipients = deferred or settings.to
+        identity = self._mail_identity(notification.alerts, is_deferred=bool(deferred))
+        session = mail.Session(settings, self.settings.ca)
+        loop = asyncio.get_running_loop()
+        timer = loop.call_later(SLOW_MAIL_S, self._report_slow_mail, settings, time.monotonic())
         try:
-            refused = await asyncio.get_running_loop().run_in_executor(self._mailer, send)
+            refused = await loop.run_in_executor(
+                self._mailer, session.send, notification, identity, recipients
+            )
         except OSError as error:
             text = " ".join(str(error).split())[:200] or type(error).__name__
             raise HookFailed(f"mail server {settings.server}: {text}") from error
+        finally:
+            timer.cancel()
+            session.abort()  # if this task is cancelled, the thread is still waiting
         lacking = mail.deferred(refused)
         for alert in notification.alerts:
             self._deferred.pop(_key(alert), None)
@@ -317,17 +334,35 @@ class AlertReceiver:
         self._refused = {**others, **refused}
         return mail.describe(self._refused)
 
+    def _mail_identity(self, alerts: Iterable[AlertEvent], *, is_deferred: bool) -> str:
+        """Return the unique part of a Message-ID, which stays the same only for retries.
+
+        Mailboxes drop copies by it. So a reminder, an alert that has returned, and a retry with a
+        further alert each need a new one.
+        """
+        keys = sorted(map(_key, alerts))
+        for key in keys:
+            is_retry = is_deferred or key in self._tried
+            if not is_retry or key not in self._mail_ids:
+                self._mail_ids[key] = secrets.token_hex(16)
+        return sha256("".join(self._mail_ids[key] for key in keys).encode()).hexdigest()[:32]
+
+    def _report_slow_mail(self, settings: EmailSection, began: float) -> None:
+        self.error = f"mail server {settings.server}: no confirmation after {SLOW_MAIL_S:g} s"
+        self.failed_at = began
+
     def _without_secrets(self, text: str) -> str:
         """Redact secrets: a response may echo the request, and errors contain URLs."""
         settings = self.settings
         # The parts after the host, one by one, because JSON may have escaped the slashes.
-        slack = re.split("[/?&=]", settings.slack or "")[3:]
-        urls = settings.alertmanager or [settings.webhook or settings.slack or ""]
+        chat = settings.slack or settings.teams or ""
+        url_parts = re.split("[/?&=]", chat)[3:]
+        urls = settings.alertmanager or [settings.webhook or chat]
         for secret in (
             settings.token,
             settings.pagerduty,
             settings.email and settings.email.password,
-            *slack,
+            *url_parts,
             *(split_credentials(url)[1] for url in urls),
             *(unquote(urlsplit(url).password or "") for url in urls),
         ):

@@ -8,6 +8,7 @@ import ipaddress
 import re
 from dataclasses import dataclass, field, replace
 from typing import Any
+from urllib.parse import urlsplit
 
 from pydantic import ValidationError
 
@@ -24,6 +25,8 @@ from gslb.model.units import host_port
 from gslb.steering.geo.cities import COORDINATES_HINT, find_city, slug
 from gslb.tools.delegation.parent_records import parent_zone
 
+# The webhooks of Microsoft Teams: those of Workflows, their earlier form, and those of connectors.
+TEAMS_DOMAINS = (".api.powerplatform.com", ".logic.azure.com", ".webhook.office.com")
 HTTP_PORTS = (80, 443)
 DOMAIN_MAX = 190  # leaves room for _acme-challenge and the name of a region
 CONCURRENCY_MAX = 100_000
@@ -355,9 +358,11 @@ def parse_receiver(text: str) -> NewReceiver | None:
         validate(HookUrl, text)
     except ValidationError:  # its message would reveal the secret
         raise GslbError(
-            "alerts can't go there: write the URL of a webhook, such as one of Slack, or an "
-            "integration key of PagerDuty. docs/howto/alerts.md has more receivers"
+            "alerts can't go there: write the URL of a webhook, such as one of Slack or Teams, or "
+            "an integration key of PagerDuty. docs/howto/alerts.md has more receivers"
         ) from None
+    if (urlsplit(text).hostname or "").endswith(TEAMS_DOMAINS):
+        return NewReceiver("teams", text)
     return NewReceiver("slack" if text.startswith("https://hooks.slack.com/") else "webhook", text)
 
 

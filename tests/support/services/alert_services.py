@@ -1,4 +1,4 @@
-"""Slack and PagerDuty as they document themselves, a real Alertmanager and a real Postfix."""
+"""Slack, Teams and PagerDuty as they document themselves, a real Alertmanager and a real Postfix."""
 
 import asyncio
 import contextlib
@@ -78,6 +78,29 @@ class Slack:
         return web.Response(text="ok")
 
 
+class Teams:
+    """A workflow that posts the cards of a request. It responds with 202 even if it posts nothing."""
+
+    path = "/workflows/0123456789abcdef/triggers/manual/paths/invoke"
+
+    def __init__(self):
+        self.cards = []
+        self.refusals = []
+
+    async def take(self, request):
+        if self.refusals:
+            return self.refusals.pop(0)(request)
+        body = await request.json()
+        if len(await request.read()) <= 28_000 and body.get("type") == "message":
+            self.cards += [
+                attachment["content"]
+                for attachment in body.get("attachments", ())
+                if attachment["contentType"] == "application/vnd.microsoft.card.adaptive"
+                and attachment["content"]["type"] == "AdaptiveCard"
+            ]
+        return web.Response(status=202)
+
+
 class PagerDuty:
     """The Events API v2. `incidents` are those that are open, `events` all that were accepted.
 
@@ -143,7 +166,7 @@ class PagerDuty:
 
 @contextlib.asynccontextmanager
 async def served(service):
-    """The URL of a Slack or PagerDuty."""
+    """The URL of a Slack, Teams or PagerDuty."""
     app = web.Application()
     app.router.add_post(service.path, service.take)
     runner = web.AppRunner(app, access_log=None)

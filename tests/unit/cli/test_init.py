@@ -257,7 +257,8 @@ def test_install_refuses_a_folder_that_another_account_may_have_prepared(here, t
     ("kind", "secret"),
     [
         ("slack", "https://hooks.slack.com/services/T0/B0/x"),
-        ("webhook", "https://hooks.example.com/x?y"),
+        ("teams", "https://e.0.environment.api.powerplatform.com:443/workflows/0?sig=x"),
+        ("webhook", "https://hooks.example.com/x.logic.azure.com?y"),
         ("pagerduty", "a1" * 16),
     ],
 )

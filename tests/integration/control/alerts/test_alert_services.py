@@ -1,4 +1,4 @@
-"""Slack, PagerDuty and Alertmanager get alerts as they want them; what they refuse is shown without secrets."""
+"""Slack, Teams, PagerDuty and Alertmanager get alerts in their formats; refusals are shown without secrets."""
 
 import asyncio
 import time
@@ -20,6 +20,7 @@ from tests.support.services.alert_services import (
     PagerDuty,
     Sender,
     Slack,
+    Teams,
     served,
 )
 
@@ -118,6 +119,47 @@ async def test_error_for_non_http_response_hides_the_slack_url(notify):
     server.close()
     assert receiver.failed == 3 and "no response" in receiver.error
     assert "XXXXXX" not in receiver.error
+
+
+# Microsoft Teams
+
+
+def text_runs(card):
+    """Only these elements show Markdown as it is written."""
+    assert {block["type"] for block in card["body"]} == {"RichTextBlock"}
+    return [run for block in card["body"] for run in block["inlines"]]
+
+
+async def test_teams_posts_a_card_with_plain_text_and_a_link(notify):
+    teams = Teams()
+    began, over = messages(lost("eu-west", "[click](http://evil.example)"))
+    began = replace(began, alerts=[replace(began.alerts[0], link="https://edge.example/#time")])
+    async with served(teams) as url:
+        await notify([began, over], teams=url)
+    (title, alert, link), (_, end) = map(text_runs, teams.cards)
+    assert title["text"] == "gslb example, from edge-1"
+    assert alert["text"] == "firing (page): [click](http://evil.example). Next: gslb status"
+    assert link["selectAction"] == {"type": "Action.OpenUrl", "url": "https://edge.example/#time"}
+    assert (alert["color"], end["color"]) == ("Attention", "Good")
+
+
+@pytest.mark.parametrize("text", ["down", "\N{FIRE}" * 5000], ids=["short", "long"])
+async def test_teams_gets_as_many_alerts_as_fit(notify, text):
+    teams = Teams()
+    [message, _] = messages(lost("eu-west", "down"))
+    alerts = [replace(message.alerts[0], text=text, fingerprint=str(n)) for n in range(500)]
+    async with served(teams) as url:
+        await notify([replace(message, alerts=alerts)], teams=url)
+    [(_, *shown, last)] = map(text_runs, teams.cards)
+    assert shown and last["text"] == f"and {500 - len(shown)} more: see gslb alerts"
+
+
+async def test_a_refusal_of_teams_is_shown_without_the_signature_in_its_url(notify):
+    teams = Teams()
+    teams.refusals += [lambda request: web.Response(status=401, text=str(request.url))] * 3
+    async with served(teams) as url:
+        receiver = await notify(messages(lost("eu", "down"))[:1], teams=f"{url}?sv=1&sig=XXXXXXXX")
+    assert "HTTP status 401" in receiver.error and "XXXXXX" not in receiver.error
 
 
 # PagerDuty

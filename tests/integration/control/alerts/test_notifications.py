@@ -1,10 +1,12 @@
 """Receivers of alerts: a real web server, a real mail server, a real program; and what happens when one is down."""
 
 import asyncio
+import email
 import json
 import os
 import smtplib
 import ssl
+import threading
 from dataclasses import replace
 
 import pytest
@@ -14,8 +16,10 @@ from aiosmtpd.smtp import AuthResult, LoginPassword
 
 from gslb.common.json_documents import to_json
 from gslb.config.schema.alerts import EmailSection, ReceiverSection
+from gslb.control.alerts import mail as smtp
 from gslb.control.alerts import notifications
 from gslb.control.alerts.models import AlertEvent, Notification
+from tests.support.clocks import async_wait
 from tests.support.clusters.sandbox import free_port
 from tests.support.services.alert_services import Postfix, Sender
 from tests.support.services.webhook import Webhook
@@ -134,6 +138,13 @@ class Box:
         self.mails = []
         self.greylisted = []  # each entry defers its recipient once
         self.quit_reply = "221 Bye"
+        self.data_replies = []  # each entry replaces the confirmation of one mail
+        self.may_confirm = threading.Event()
+        self.may_confirm.set()
+
+    @property
+    def message_ids(self):
+        return [email.message_from_string(text)["Message-ID"] for _, _, text, _ in self.mails]
 
     async def handle_RCPT(self, server, session, envelope, address, options):  # noqa: N802 - aiosmtpd's name
         if address.startswith("nobody"):
@@ -156,7 +167,8 @@ class Box:
                 session.authenticated,
             )
         )
-        return "250 OK"
+        await asyncio.to_thread(self.may_confirm.wait)
+        return self.data_replies.pop(0) if self.data_replies else "250 OK"
 
 
 @pytest.fixture
@@ -184,6 +196,7 @@ def mail(tmp_path, monkeypatch):
     )
     server.start()
     yield box
+    box.may_confirm.set()
     server.stop()
 
 
@@ -276,6 +289,7 @@ async def test_only_a_deferred_recipient_gets_the_mail_again(mail, notify, tmp_p
     sender = Sender(by_mail(mail.port, to=to), tmp_path)
     await sender.send(MESSAGE, lambda: sender.receiver.sent == 2)
     assert [to for _, to, *_ in mail.mails] == [["a@example.com"], ["b@example.com"]]
+    assert len(set(mail.message_ids)) == 1
     assert sender.receiver.error == "nobody@example.com is refused: 550 no such mailbox"
     assert sender.receiver.describe().queued == 0
 
@@ -293,6 +307,62 @@ async def test_an_error_after_the_mail_was_accepted_sends_no_copy(mail, notify):
     mail.quit_reply = "421 shutting down"
     receiver = await notify(by_mail(mail.port))
     assert (receiver.error, len(mail.mails)) == ("", 1)
+
+
+async def test_a_mail_keeps_its_message_id_only_for_retries(mail, notify):
+    """Mailboxes drop a mail whose ID they have seen."""
+    mail.data_replies += ["451 try again"] * 2
+    await notify(by_mail(mail.port), MESSAGE, MESSAGE)
+    first, second, third, reminder = mail.message_ids
+    assert first == second == third != reminder
+
+
+async def test_a_retry_with_a_further_alert_has_a_new_message_id(mail, notify):
+    mail.data_replies += ["451 try again"] * 3
+    both = replace(MESSAGE, alerts=[ALERT, replace(ALERT, fingerprint="beef")])
+    await notify(by_mail(mail.port), MESSAGE, both)
+    assert mail.message_ids[-1] != mail.message_ids[0]
+
+
+async def test_a_mail_server_gets_the_times_of_rfc_5321(mail, notify, monkeypatch):
+    getreply, timeouts_s = smtplib.SMTP.getreply, []
+
+    def spy(client):
+        timeouts_s.append(client.sock.gettimeout())
+        return getreply(client)
+
+    monkeypatch.setattr(smtplib.SMTP, "getreply", spy)
+    await notify(by_mail(mail.port))
+    *commands, _, confirmation, farewell = timeouts_s
+    assert (set(commands), confirmation, farewell) == ({300}, 600, 10)
+
+
+async def test_a_mail_server_that_never_confirms_is_given_up(mail, notify, monkeypatch):
+    monkeypatch.setattr(smtp, "DATA_TIMEOUT_S", 0.01)
+    mail.may_confirm.clear()
+    assert "timed out" in (await notify(by_mail(mail.port))).error
+
+
+async def test_a_slow_mail_server_is_reported_but_gets_no_copy(mail, tmp_path, monkeypatch):
+    monkeypatch.setattr(notifications, "SLOW_MAIL_S", 0.0)
+    mail.may_confirm.clear()
+    sender = Sender(by_mail(mail.port), tmp_path)
+    receiver = sender.receiver
+    sending = asyncio.create_task(sender.send(MESSAGE))
+    await async_wait.until(lambda: mail.mails and receiver.failed_at is not None)
+    assert "no confirmation" in receiver.error
+    mail.may_confirm.set()
+    await sending
+    assert (len(mail.mails), receiver.error, receiver.failed_at) == (1, "", None)
+
+
+async def test_a_cancelled_mail_does_not_hold_up_the_next_one(mail, tmp_path):
+    mail.may_confirm.clear()
+    receiver = Sender(by_mail(mail.port), tmp_path).receiver
+    for count in (1, 2):
+        test = asyncio.create_task(receiver.deliver(MESSAGE))
+        await async_wait.until(lambda count=count: len(mail.mails) == count)
+        test.cancel()
 
 
 @pytest.mark.needs("postfix", "root")

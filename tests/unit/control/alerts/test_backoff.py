@@ -59,7 +59,9 @@ def play(monkeypatch, tmp_path):
         (503, 0, 1, 60),
         (408, 0, 1, 60),
         (429, 0, 1, 60),
-        (429, 120, 120, 120),
+        (429, 45, 45, 60),
+        (429, 120, 60, 60),
+        (503, 300, 60, 60),
         (403, 0, 15, 300),
     ],
 )
@@ -75,8 +77,8 @@ async def test_the_pauses_depend_on_the_response(play, status, retry_after_s, fi
 @pytest.mark.parametrize(("retry_after_s", "is_tried"), [(0, True), (290, False)])
 async def test_a_new_page_waits_only_for_retry_after(play, retry_after_s, is_tried):
     error = HookFailed("no", status=400, retry_after_s=retry_after_s)
-    _, attempts = await play(error, lambda now: [PAGE] if now < 200 else [PAGE, OTHER], 210)
-    assert (200 in attempts) == is_tried
+    _, attempts = await play(error, lambda now: [PAGE] if now < 40 else [PAGE, OTHER], 50)
+    assert (40 in attempts) == is_tried
 
 
 async def test_one_failure_is_no_problem(play):
