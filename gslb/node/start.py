@@ -26,6 +26,7 @@ from gslb.model import Listener
 from gslb.model.redis_url import parse_redis_url
 from gslb.model.types import CLUSTER_KEY_VARIABLE
 from gslb.node.preload import preload
+from gslb.node.supervisor.readiness import notify_ready
 from gslb.node.supervisor.supervisor import Supervisor
 from gslb.runtime.context import (
     OPERATOR,
@@ -123,6 +124,7 @@ def _run(options: NodeOptions, inherited: Inherited) -> int:
     header = context.scoreboard.rows[0].header
     standard_error.count_in(LineCells(header, SUPERVISOR_LOG_WRITTEN, SUPERVISOR_LOG_DROPPED))
     _emit_started(context)
+    notify_ready()  # clients can connect from now on, and wait in the sockets for the workers
     if context.workers == 0:
         return run_embedded(context)
     return Supervisor(context, _run_control, _run_worker).run()
