@@ -1,5 +1,7 @@
 # How Prometheus scrapes gslb: every node's admin address. promtool check config prometheus.yaml
-# gslb.yaml needs `admin: {metrics: open}`, or this file a token for gslb: docs/howto/admin.md
+# For a cluster from `gslb init`, run `gslb generate prometheus` instead: docs/howto/admin.md
+# Unless gslb.yaml has `admin: {metrics: open}`, add `authorization: {credentials_file: gslb.token}` to the job, with a
+# token from `gslb generate token prometheus`. With `admin.tls`, add `scheme: https` and a `tls_config`.
 global:
   scrape_interval: 5s          # a region fails over within seconds
   evaluation_interval: 5s

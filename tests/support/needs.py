@@ -78,6 +78,7 @@ PACKAGES = {  # Debian's package for each program
     "openssl": "openssl",
     "pebble": "pebble",
     "postfix": "postfix",
+    "prometheus": "prometheus",
     "prometheus-alertmanager": "prometheus-alertmanager",
     "promtool": "prometheus",
     "ps": "procps",

@@ -106,7 +106,7 @@ def test_a_unit_isolates_its_node_and_lets_it_drain(role, unit):
     lines = dict(
         line.split("=", 1) for line in unit.read_text().splitlines() if re.match(r"[A-Z]\w+=", line)
     )
-    assert lines["DynamicUser"] == "yes"
+    assert (lines["Type"], lines["DynamicUser"]) == ("notify", "yes")
     assert lines["AmbientCapabilities"] == lines["CapabilityBoundingSet"] == "CAP_NET_BIND_SERVICE"
     assert int(lines["TimeoutStopSec"]) > DRAIN_GRACE_S
     assert lines["KillMode"] == "mixed"  # the supervisor stops the workers in order
@@ -560,6 +560,18 @@ def test_promtool_takes_the_scrape_configuration(tmp_path):
         check=True,
         capture_output=True,
     )
+
+
+def test_each_rate_on_the_board_spans_two_scrapes_a_minute_apart():
+    """`$__rate_interval` is four times the query's `interval`, or else only a minute by default."""
+    panels = json.loads(BOARD.read_text())["panels"]
+    windows = {
+        (window, target.get("interval"))
+        for panel in panels
+        for target in panel.get("targets", ())
+        for window in re.findall(r"\[(.*?)\]", target["expr"])
+    }
+    assert windows == {("$__rate_interval", "30s")}
 
 
 def test_the_board_is_laid_out_without_overlap():
