@@ -106,7 +106,8 @@ def test_a_unit_isolates_its_node_and_lets_it_drain(role, unit):
     lines = dict(
         line.split("=", 1) for line in unit.read_text().splitlines() if re.match(r"[A-Z]\w+=", line)
     )
-    assert (lines["Type"], lines["DynamicUser"]) == ("notify", "yes")
+    assert (lines["Type"], lines["TimeoutStartSec"]) == ("notify", "infinity")
+    assert lines["DynamicUser"] == "yes"
     assert lines["AmbientCapabilities"] == lines["CapabilityBoundingSet"] == "CAP_NET_BIND_SERVICE"
     assert int(lines["TimeoutStopSec"]) > DRAIN_GRACE_S
     assert lines["KillMode"] == "mixed"  # the supervisor stops the workers in order
