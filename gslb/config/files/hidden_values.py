@@ -22,15 +22,8 @@ _BY_NAME = frozenset(
 _FIELDS = frozenset({"add", "headers", "query", "set"})  # of requests and responses
 _SECRET_KEYS = frozenset(
     {"pagerduty", "password", "secret", "token"}
-    | {
-        "alertmanager",
-        "limits_redis",
-        "redis",
-        "sessions_redis",
-        "slack",
-        "teams",
-        "webhook",
-    }  # URLs
+    | {"alertmanager", "slack", "teams", "webhook"}  # URLs
+    | {"limits_redis", "redis", "sessions_redis"}  # likewise
     | {"body", "command", "exec", "send"}
     | _FIELDS
 )

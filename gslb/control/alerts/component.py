@@ -244,8 +244,9 @@ class AlertManager(Component):
             events = list(latest.values())
             if receiver.settings.pagerduty is not None:
                 events = list(self._deduplicator.incidents(name, events))
+            is_mail = receiver.settings.email is not None
             due = self._deduplicator.due(
-                name, events, repeat_s, now, unix_s, needs_reminders=forgets
+                name, events, repeat_s, now, unix_s, needs_reminders=forgets, is_mail=is_mail
             )
             receiver.offer(due, events)
 

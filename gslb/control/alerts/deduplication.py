@@ -36,6 +36,8 @@ from gslb.model.identifiers import region_of_node
 
 # Each node waits this much longer than the previous one: a notification and two rounds of reports.
 STEP_S = 3.0
+# The same for mail. A server may scan it before it confirms it, and would get a copy from each node.
+MAIL_STEP_S = 20.0
 # If the store is lost, all nodes detect it, but no reports arrive. So they wait longer for each
 # other.
 WITHOUT_STORE_STEP_S = 600.0
@@ -100,14 +102,14 @@ class AlertDeduplicator:
         other_regions = set(earlier) - {"", own_region}
         return len(other_regions) + sum(region not in other_regions for region in earlier)
 
-    def _wait_s(self, now: float, is_store_lost: bool) -> float:
+    def _wait_s(self, now: float, step_s: float, is_store_lost: bool) -> float:
         """Return how long this node waits for the nodes before it to send a notification."""
         members = self._members
         alive = members.alive(now)
         if is_store_lost and not (alive and members.knows_enough(now)):
             may_run = (member for member in members.known.values() if not member.has_left)
             return self._rank(may_run) * WITHOUT_STORE_STEP_S
-        return self._rank(alive) * STEP_S
+        return self._rank(alive) * step_s
 
     def due(
         self,
@@ -118,6 +120,7 @@ class AlertDeduplicator:
         unix_s: float,
         *,
         needs_reminders: bool = False,
+        is_mail: bool = False,
     ) -> list[AlertEvent]:
         """Return the events that this node must send to a receiver now, or is still sending.
 
@@ -130,8 +133,9 @@ class AlertDeduplicator:
             unix_s: The same moment as Unix time.
             needs_reminders: Whether the receiver forgets an alert without them. The daily limit
                 then applies only to new tickets.
+            is_mail: Whether the receiver is a mail server.
         """
-        wait_s = cache(partial(self._wait_s, now))
+        wait_s = cache(partial(self._wait_s, now, MAIL_STEP_S if is_mail else STEP_S))
         was_waiting = self._waiting.get(receiver, {})
         waiting: dict[str, float] = {}
         due = []

@@ -24,6 +24,7 @@ alerts:
     hook: {webhook: {file: hook.url}}
     prometheus: {alertmanager: {file: alertmanager.url}}
     chat: {slack: {env: SLACK}}
+    office: {teams: {file: hook.url}}
     pager: {pagerduty: {file: pagerduty.key}}
     mail: {email: {server: "smtp.example.com:587", sender: a@example.com, to: [b@example.com], password: {env: MAIL}}}
 """

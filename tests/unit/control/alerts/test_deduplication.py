@@ -81,6 +81,15 @@ def test_next_node_sends_the_alert_if_earlier_nodes_cannot():
     assert Cluster(mute=["edge-1", "edge-2"]).run(ALL) == ["eu/a"]
 
 
+@pytest.mark.parametrize(("after_s", "expected"), [(12.0, []), (20.0, [LOST])])
+def test_the_next_node_gives_a_mail_server_time_to_confirm(after_s, expected):
+    second = deduplicator("edge-2")
+    for now in (0.0, after_s):
+        receive(second, "edge-1", [], now, now)
+        due = second.due("ops", [LOST], 1e6, now, now, is_mail=True)
+    assert due == expected
+
+
 def test_separated_nodes_send_each_and_agree_afterwards():
     cluster = Cluster(cut=["edge-2"])
     assert sorted(cluster.run(ALL)) == ["edge-1", "edge-2"]
