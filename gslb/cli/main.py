@@ -37,7 +37,7 @@ COMMANDS_BY_TASK = {
         ("init", "init", "Create the configuration and secrets of a new cluster."),
         ("hosts", "hosts", "Add, install and remove edges and regions."),
         ("install", "install", "Install this host's folder, and start its services."),
-        ("generate", "generate", "Generate signing keys, a token or a JSON Schema."),
+        ("generate", "generate", "Generate keys, a token, files for Prometheus or a JSON Schema."),
     ),
     "Run a node": (
         ("edge", "main", "Run an edge: the DNS server and the HTTP front door."),
