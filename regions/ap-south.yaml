@@ -5,18 +5,14 @@ addresses: ["203.0.113.10", "2001:db8:3::10"]   # the addresses in DNS answers
 url: "http://127.0.0.1:8103"            # where the front door sends clients, and where edges probe
 capacity: 20000                        # requests per second that this region can serve
 
-balancer:
-  workers: auto                        # worker processes: one per core
+balancer:                              # what differs from `balancer` in gslb.yaml
   listen: ["127.0.0.1:8103"]
   admin: "127.0.0.1:9473"
   routes:                              # for this region's url, and the services without `http`; the first that matches
     - {match: {}, pool: web}
   pools:
     web:
-      algorithm: least_connections
       servers:
         - {id: web-1, host: 127.0.0.1, port: 9021}
         - {id: web-2, host: 127.0.0.1, port: 9022}
         - {id: web-3, host: 127.0.0.1, port: 9023}
-      health: {type: http, path: /health, interval: 1s, timeout: 500ms, rise: 2, fall: 3}
-      retries: {attempts: 2}           # including the first; a failed connect is retried on another server

@@ -5,8 +5,7 @@ addresses: ["192.0.2.10", "2001:db8:1::10"]   # the addresses in DNS answers
 url: "http://127.0.0.1:8101"            # where the front door sends clients, and where edges probe
 capacity: 20000                        # requests per second that this region can serve
 
-balancer:
-  workers: auto                        # worker processes: one per core
+balancer:                              # what differs from `balancer` in gslb.yaml
   listen: ["127.0.0.1:8101"]
   # With a domain of your own, add HTTPS to `listen` (docs/reference/tls.md):
   #   {address: "0.0.0.0:443", tls: {certificates: auto}, http2: true}
@@ -19,12 +18,9 @@ balancer:
     - {match: {}, pool: web}
   pools:
     web:
-      algorithm: least_connections
       servers:
         - {id: web-1, host: 127.0.0.1, port: 9001, weight: 2, max_connections: 500}
         - {id: web-2, host: 127.0.0.1, port: 9002}
         - {id: web-3, host: 127.0.0.1, port: 9003}
-      health: {type: http, path: /health, interval: 1s, timeout: 500ms, rise: 2, fall: 3}
-      retries: {attempts: 2}           # including the first; a failed connect is retried on another server
       breaker: {error_rate: 20%}       # also opens after 5 failures in a row; its server's sessions then move
       sticky: {by: cookie, ttl: 1h}    # for sessions across regions, see docs/howto/sessions.md

@@ -26,6 +26,15 @@ edges:
     frontdoor: {listen: ["127.0.0.1:8081"]}
     admin: {listen: "127.0.0.1:9480"}
 
+# Settings for the balancers of all regions. Mappings are merged key by key, and a region's own value wins.
+balancer:
+  workers: auto                  # worker processes: one per core
+  pools:
+    web:                         # each region's file has its servers
+      algorithm: least_connections
+      health: {type: http, path: /health, interval: 1s, timeout: 500ms, rise: 2, fall: 3}
+      retries: {attempts: 2}     # including the first; a failed connect is retried on another server
+
 # Health checks of regions. 3 failures mark a region down: within 3 s with these values.
 probe: {interval: 1s, fall: 3, rise: 10}
 
@@ -69,6 +78,6 @@ services:
     frontdoor: {mode: proxy}     # to redirect, it would need `urls`: the regions' own are shared with www and api
     http:
       cors: {origins: [https://www.example.com]}
-      routes:                    # the first that matches; the pools are in the regions' files
+      routes:                    # the first that matches; the servers are in the regions' files
         - {match: {path: /assets/*}, pool: web, response_headers: {set: {Cache-Control: max-age=86400}, when: success}}
         - {match: {path: /}, pool: web}   # other paths get 404

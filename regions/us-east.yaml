@@ -5,21 +5,17 @@ addresses: ["198.51.100.10", "2001:db8:2::10"]   # the addresses in DNS answers
 url: "http://127.0.0.1:8102"            # where the front door sends clients, and where edges probe
 capacity: 20000                        # requests per second that this region can serve
 
-balancer:
-  workers: auto                        # worker processes: one per core
+balancer:                              # what differs from `balancer` in gslb.yaml
   listen: ["127.0.0.1:8102"]
   admin: "127.0.0.1:9472"
   routes:                              # for this region's url, and the services without `http`; the first that matches
     - {match: {}, pool: web}
   pools:
     web:
-      algorithm: least_connections
       servers:
         - {id: web-1, host: 127.0.0.1, port: 9011}
         - {id: web-2, host: 127.0.0.1, port: 9012}
         - {id: web-3, host: 127.0.0.1, port: 9013}
-      health: {type: http, path: /health, interval: 1s, timeout: 500ms, rise: 2, fall: 3}
-      retries: {attempts: 2}           # including the first; a failed connect is retried on another server
       scaling:                         # autoscaling; `gslb servers scaling` shows its decisions
         min: 3
         max: 6

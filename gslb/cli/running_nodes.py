@@ -64,10 +64,11 @@ def _admin_urls(texts: ConfigTexts) -> Iterator[str]:
     edges = _find(main, "edges")
     for edge in edges.values() if edges and isinstance(edges, dict) else [None]:
         yield url_of(_find(edge, "admin", "listen") or shared)
+    shared = _find(main, "balancer", "admin") or REGION_ADMIN
     for name in texts.names():
-        is_region = name.endswith(".yaml") and name != MAIN_FILE
-        if is_region and (balancer := _find(parse(name), "balancer")):
-            yield url_of(_find(balancer, "admin") or REGION_ADMIN)
+        is_region = name.endswith(".yaml") and name != MAIN_FILE and "/" not in name
+        if is_region and _find(region := parse(name), "addresses"):
+            yield url_of(_find(region, "balancer", "admin") or shared)
 
 
 def _find(value: object, *keys: str) -> object:

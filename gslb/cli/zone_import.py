@@ -146,7 +146,7 @@ def import_(
     servers = _nameservers(nameservers, imported, folder, notes)
     files = config_files(imported, folder, servers, _location, notes, file.name)
     if folder.main:
-        config = add_to_folder(into, files)
+        config = add_to_folder(into, files, folder.service_texts)
     else:
         write_files(into, files)
         try:

@@ -7,6 +7,7 @@ Pydantic's own generator can't be used: it describes what the code gets, not wha
 YAML, and it knows neither the plug-ins nor the values that have a parser of their own.
 """
 
+import copy
 import dataclasses
 import inspect
 import re
@@ -29,8 +30,8 @@ from pydantic.fields import FieldInfo
 
 from gslb.common.plugins import EXTERNAL_NAME, Registry
 from gslb.config.reference import describe_key
-from gslb.config.schema.cluster import ClusterFile
-from gslb.config.schema.region import RegionFile
+from gslb.config.schema.config import MainFile, ServicesFile
+from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.short_forms import LISTS, takes_one_item
 from gslb.health.check import CHECKS, CheckRule
 from gslb.model import HealthCheck
@@ -40,7 +41,7 @@ from gslb.model.units import Parsed, parse_duration, parse_share, parse_size
 Schema = dict[str, Any]
 
 DRAFT = "http://json-schema.org/draft-07/schema#"  # the newest one that all editors support
-FILES = {"cluster": ClusterFile, "region": RegionFile}
+FILES = {"cluster": MainFile, "region": RegionFile, "services": ServicesFile}
 
 TEXT: Schema = {"type": "string"}
 NULL: Schema = {"type": "null"}
@@ -60,12 +61,35 @@ def json_schema(file: str) -> Schema:
     """Return the schema of a kind of file, which is a key of `FILES`."""
     generator = _SchemaGenerator()
     root = generator.mapping(FILES[file])
+    if balancer := generator.definitions.get(BalancerSection.__name__):
+        _require_nothing(balancer, generator.definitions)
+        if file == "cluster":
+            del balancer["properties"]["routes"]
     return {
         "$schema": DRAFT,
         "title": f"gslb: {file} configuration",
         **root,
         "definitions": generator.definitions,
     }
+
+
+def _require_nothing(schema: Schema, definitions: dict[str, Schema]) -> None:
+    """Make all keys optional that another file may have. Lists are never merged."""
+    if any(option.get("type") == "array" for option in schema.get("anyOf", ())):
+        return
+    schema.pop("required", None)
+    if reference := schema.get("$ref"):
+        name = reference.rpartition("/")[2]
+        if f"{name}.part" not in definitions:  # other keys may need the whole of it
+            definitions[f"{name}.part"] = copy.deepcopy(definitions[name])
+            _require_nothing(definitions[f"{name}.part"], definitions)
+        schema["$ref"] = f"{reference}.part"
+    inner = [*schema.get("anyOf", ()), *schema.get("allOf", ()), schema.get("then")]
+    inner += *schema.get("properties", {}).values(), schema.get("additionalProperties")
+    inner += schema.get("patternProperties", {}).values()
+    for one in inner:
+        if isinstance(one, dict) and not one.get("$ref", "").endswith(".part"):
+            _require_nothing(one, definitions)
 
 
 # Building blocks

@@ -5,23 +5,26 @@ against the other files.
 """
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
 from pathlib import Path
+from typing import Literal
 
 from pydantic import ValidationError
 
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.diagnostics import remove_invalid, report
+from gslb.config.files.documents import read_documents
+from gslb.config.files.shared_balancer import add_shared_balancer, has_own_nodes
 from gslb.config.files.source import KeyChecks, Source
-from gslb.config.files.texts import MAIN_FILE, NAME_FOLDER, ConfigTexts
-from gslb.config.files.yaml_reader import FILE_BYTES_MAX, Document, read
+from gslb.config.files.texts import ConfigTexts
+from gslb.config.files.yaml_reader import Document
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.config.requests.table import route_tables
 from gslb.config.schema.cluster import ClusterFile
-from gslb.config.schema.config import Config
-from gslb.config.schema.region import RegionFile
+from gslb.config.schema.config import Config, MainFile
+from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.short_forms import expand
 from gslb.config.service_routes import add_service_routes
 from gslb.config.validate.boundary import check_boundary
@@ -44,13 +47,13 @@ from gslb.config.validate.reachability import check_reachability
 from gslb.config.validate.route_count import check_route_count
 from gslb.config.validate.secrets import check_secrets
 from gslb.config.validate.services import check_region_names
+from gslb.config.validate.shared_balancer import check_shared_balancer, once_for_all
 from gslb.config.validate.trust import check_trust
 from gslb.config.validate.urls import check_urls
 from gslb.config.validate.witnesses import check_witnesses
 from gslb.config.yaml_tree import YamlMapping
 from gslb.errors import ConfigError, ConfigProblem
 from gslb.model.keys import Section
-from gslb.model.regions import REGIONS_MAX
 
 CREDENTIALS = "$CREDENTIALS_DIRECTORY"
 SECRET_BYTES_MAX = 4096
@@ -119,7 +122,7 @@ def load(
     texts: ConfigTexts | None = None,
     strict: bool = False,
 ) -> Config:
-    """Load and validate a configuration: ``gslb.yaml``, and one ``*.yaml`` file for each region.
+    """Load and validate a configuration: ``gslb.yaml``, and the files of regions and services.
 
     Args:
         directory: The configuration directory. Paths in the files are relative to it.
@@ -137,13 +140,15 @@ def load(
         ConfigError: With all problems that were found, ordered by file and line.
     """
     texts = texts or ConfigTexts(directory)
-    read_files = _read_documents(directory, texts)
-    check_route_count(read_files[MAIN_FILE])
-    if strict and (oversized := [one for one in read_files.values() if one.is_oversized]):
+    main_file, region_files = read_documents(texts)
+    documents = [main_file, *region_files.values()]
+    check_route_count(main_file)
+    if strict and (oversized := [one for one in documents if one.is_oversized]):
         raise ConfigError([problem for one in oversized for problem in one.tolerated])
     folder = ConfigFolder(directory.absolute(), environment, texts)
-    main = _validate_document(read_files.pop(MAIN_FILE), ClusterFile, folder)
-    regions = [_validate_document(document, RegionFile, folder) for document in read_files.values()]
+    _share_balancer(main_file, documents[1:], folder)
+    main: Source[ClusterFile] = _validate_document(main_file, MainFile, folder)
+    regions = [_validate_document(document, RegionFile, folder) for document in documents[1:]]
     add_service_routes(main, regions)
     config = check_all(main, regions, texts, zones, geo_files=geo_files)
     check_nginx_syntax(main, regions)
@@ -152,7 +157,6 @@ def load(
         check_secrets(main.document, main.model)
     if config is not None:
         check_witnesses(main.document, config, environment)
-    documents = [main.document, *(source.document for source in regions)]
     if keys is not None and keys.files:
         check_keys(main, regions, keys, config)
         check_password_files(regions, keys)
@@ -181,8 +185,8 @@ def load(
                 check_logins(main, regions, config, plan, tables)
             check_boundary(regions, config, plan, tables)
             check_guards(main, regions, config, tables)
-    problems = [problem for document in documents for problem in document.problems]
-    tolerated = [problem for document in documents for problem in document.tolerated]
+    problems = _all_problems(main_file, regions, "problems")
+    tolerated = _all_problems(main_file, regions, "tolerated")
     if strict:
         problems += tolerated
     if problems or config is None:
@@ -200,41 +204,37 @@ def _in_order(problems: list[ConfigProblem], main_file: str) -> tuple[ConfigProb
     return tuple(sorted(problems, key=lambda one: (one.file != main_file, one.file, one.line)))
 
 
-def _read_documents(directory: Path, texts: ConfigTexts) -> dict[str, Document]:
-    """Parse all ``*.yaml`` files of the directory, by file name, or raise `ConfigError`."""
+def _share_balancer(main: Document, regions: Sequence[Document], folder: ConfigFolder) -> None:
+    """Write out the short forms of all files, and move `balancer` from gslb.yaml to the regions."""
+    main.tree = expand(main.tree, MainFile)
+    for region in regions:
+        region.tree = expand(region.tree, RegionFile)
+    if main.tree.get("balancer") is None:
+        return
+    shared = Document(main.file, YamlMapping(1), main.problems, empty_keys=main.empty_keys)
+    section = expand(main.tree["balancer"], BalancerSection)
+    shared.tree.put("balancer", section, main.line("balancer"))
+    main.tree.remove_at("balancer")
+    for region in regions:
+        add_shared_balancer(shared, region)
     try:
-        names = texts.names()
-    except OSError as error:
-        message = f"can't read the directory: {error.strerror}"
-        raise _directory_error(directory, message, NAME_FOLDER) from None
-    files = [name for name in names if name.endswith(".yaml")]
-    if MAIN_FILE not in files:
-        message = "there is no gslb.yaml here" if names else "the directory is empty"
-        raise _directory_error(directory, message, NAME_FOLDER)
-    if len(files) - 1 > REGIONS_MAX:
-        message = f"a cluster can have {REGIONS_MAX} regions, and there are {len(files) - 1}"
-        raise _directory_error(directory, message, "remove some: one file is one region")
-    documents = {name: _read_document(directory / name, texts) for name in files}
-    for name in names:
-        if name not in documents and name.lower().endswith((".yaml", ".yml")):
-            main = documents[MAIN_FILE]
-            problems = main.problems if name.endswith(".yml") else main.tolerated
-            message = "this file would not be read"
-            problems.append(ConfigProblem(str(directory / name), 0, "", message, "name it .yaml"))
-    return documents
+        RegionFile.model_validate_json(json.dumps(shared.tree), context=folder)
+    except ValidationError as error:  # always, since it lacks a name and a place
+        check_shared_balancer(shared, error.errors(include_url=False), regions)
 
 
-def _directory_error(directory: Path, message: str, remedy: str) -> ConfigError:
-    return ConfigError([ConfigProblem(str(directory), 0, "", message, remedy)])
-
-
-def _read_document(path: Path, texts: ConfigTexts) -> Document:
-    try:
-        return read(str(path), texts.read(path, FILE_BYTES_MAX))
-    except OSError as error:
-        document = Document(str(path), YamlMapping(1))
-        document.add(0, f"can't read the file: {error.strerror}", "make it readable, or remove it")
-        return document
+def _all_problems(
+    main: Document, regions: Sequence[Source[RegionFile]], kind: Literal["problems", "tolerated"]
+) -> list[ConfigProblem]:
+    problems: list[ConfigProblem] = list(getattr(main, kind))
+    in_main: dict[str, list[ConfigProblem]] = {}
+    for source in regions:
+        found: list[ConfigProblem] = getattr(source.document, kind)
+        problems += (one for one in found if one.file != main.file)
+        if has_own_nodes(source.document.tree):
+            name = source.region or Path(source.document.file).name
+            in_main[name] = [one for one in found if one.file == main.file]
+    return problems + once_for_all(in_main)
 
 
 def _keys_of(value: object) -> frozenset[str]:
@@ -246,7 +246,7 @@ def _validate_document[S: Section](
     document: Document, model: type[S], folder: ConfigFolder
 ) -> Source[S]:
     """Validate a file against its schema, add errors to the document, and remove invalid values."""
-    tree = document.tree = expand(document.tree, model)
+    tree = document.tree
     region = tree.get("region")
     balancer = tree.get("balancer")
     zones = tree.get("zones")
@@ -270,7 +270,7 @@ def _validate_document[S: Section](
             if attempt == 0:
                 report(document, model, errors)
             recovered = remove_invalid(document, errors)
-            if model is ClusterFile and "cluster" not in tree:
+            if model is MainFile and "cluster" not in tree:
                 tree.put("cluster", "unnamed", 1)
             elif not recovered:
                 break

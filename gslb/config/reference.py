@@ -15,7 +15,7 @@ from annotated_types import Ge, Le, MaxLen
 from pydantic.fields import FieldInfo
 
 from gslb.config.schema.alerts import RulesSection
-from gslb.config.schema.cluster import ClusterFile
+from gslb.config.schema.config import MainFile
 from gslb.config.schema.region import RegionFile
 from gslb.health.check import CheckRule
 from gslb.model import HealthCheck, Listener
@@ -32,7 +32,7 @@ KEY_PLACEHOLDERS = {"edges": "NAME", "zones": "ZONE", "services": "HOST", "pools
 
 MARKER = "<!-- Generated from here on by `make reference`. Edit the schema, not these tables. -->\n"
 
-FILES = {"gslb.yaml": ClusterFile, "A region's file": RegionFile}
+FILES = {"gslb.yaml": MainFile, "A region's file": RegionFile}
 # The keys that all checks accept, in addition to the options of their type.
 CHECK_TIMES = {"health": HealthCheck, "check": CheckRule}
 

@@ -27,7 +27,7 @@ from gslb.config.files.credentials import (
 from gslb.config.files.deploy_keys import read_public_keys
 from gslb.config.files.password_files import password_files
 from gslb.config.files.source import KeyChecks
-from gslb.config.files.texts import MAIN_FILE, ConfigTexts
+from gslb.config.files.texts import MAIN_FILE, SERVICES, ConfigTexts, settings_files
 from gslb.config.load import load
 from gslb.control.rollout.models import KEY_PREFIX
 from gslb.errors import ConfigError, GslbError
@@ -111,7 +111,7 @@ def install_host(
             files = _without_configuration(folder, files)
         refuse_new_credentials(folder, files, accepted)
         if running != nodes:
-            _remove_old_regions(files)
+            _remove_old_settings(files)
         has_new_redis = any(_differs(name, files) for name in REDIS_FILES)
         # An older folder looks like the removal of a key that was added since.
         for key in _installed_deploy_keys() - set(read_public_keys(folder)):
@@ -245,10 +245,11 @@ def _without_configuration(folder: Path, files: dict[str, bytes]) -> dict[str, b
     return {name: content for name, content in files.items() if name not in texts.contents}
 
 
-def _remove_old_regions(files: dict[str, bytes]) -> None:
-    for path in CONFIG_DIRECTORY.glob("*.yaml"):
-        if path.name not in files:
-            path.unlink()
+def _remove_old_settings(files: dict[str, bytes]) -> None:
+    """Remove the files of regions and services that the cluster no longer has."""
+    for name in settings_files(CONFIG_DIRECTORY):
+        if name not in files:
+            (CONFIG_DIRECTORY / name).unlink()
 
 
 def _is_running(node: HostService) -> bool:
@@ -289,7 +290,7 @@ def _install_files(files: dict[str, bytes], group_id: int) -> None:
         for parent in reversed(Path(name).parents[:-1]):
             (CONFIG_DIRECTORY / parent).mkdir(exist_ok=True)
             os.chown(CONFIG_DIRECTORY / parent, 0, group_id)
-            (CONFIG_DIRECTORY / parent).chmod(0o750)
+            (CONFIG_DIRECTORY / parent).chmod(0o755 if str(parent) == SERVICES else 0o750)
         with tempfile.NamedTemporaryFile(dir=CONFIG_DIRECTORY, prefix=".", delete=False) as file:
             file.write(content)
             os.fchown(file.fileno(), 0, group_id)

@@ -6,7 +6,6 @@ Each problem that the command can find is made once: in the parent zone, or by a
 import contextlib
 import json
 import re
-import shutil
 import sys
 from collections.abc import Iterator
 
@@ -20,6 +19,7 @@ from click.testing import CliRunner, Result
 
 from gslb.cli.main import cli
 from tests.support.clusters.sandbox import ROOT, until
+from tests.support.config.sample_files import whole_sample
 from tests.support.dns.reference_dns import knot, nsd, unbound
 from tests.support.geo.small_geo import small_geo
 from tests.support.hosts.network import Network, inside
@@ -67,9 +67,9 @@ class Delegated:
         self.records = self.gslb(ZONE).stdout
 
     def configure(self, name: str, cluster: str) -> None:
-        shutil.copytree(
-            ROOT / "regions", self.folder / name, ignore=shutil.ignore_patterns("gslb.yaml", ".*")
-        )
+        (self.folder / name).mkdir()
+        for file in (ROOT / "regions").glob("*.yaml"):
+            (self.folder / name / file.name).write_text(whole_sample(file))
         (self.folder / name / "gslb.yaml").write_text(cluster)
 
     def gslb(self, *words: str, config: str = "regions") -> Result:

@@ -7,6 +7,7 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from gslb.config.files.documents import has_services, is_settings_file
 from gslb.config.files.hidden_values import is_opaque, shown
 from gslb.config.files.texts import MAIN_FILE
 from gslb.config.files.yaml_reader import dotted, read
@@ -42,7 +43,7 @@ class SettingChange:
 def setting_changes(old: Mapping[str, bytes], new: Mapping[str, bytes]) -> list[SettingChange]:
     """Return the differences between the texts of two valid configurations, by relative path."""
     names = sorted(name for name in {*old, *new} if old.get(name) != new.get(name))
-    settings = [name for name in names if name.endswith(".yaml") and "/" not in name]
+    settings = [name for name in names if is_settings_file(name)]
     changes = list(_differences(_tree(old, settings), _tree(new, settings), ()))
     for name in names:
         if name not in settings:  # a zone file or an error page
@@ -52,8 +53,14 @@ def setting_changes(old: Mapping[str, bytes], new: Mapping[str, bytes]) -> list[
 
 def _tree(texts: Mapping[str, bytes], names: Iterable[str]) -> dict[str, Any]:
     trees = {name: read(name, texts[name]).tree for name in names if name in texts}
-    main: Mapping[str, Any] = trees.pop(MAIN_FILE, {})
-    return {**main, "regions": {tree.get("region", name): tree for name, tree in trees.items()}}
+    services: dict[str, Any] = {}
+    regions = {}
+    for name, tree in trees.items():
+        if has_services(name, tree):
+            services |= tree.get("services", {})
+        else:
+            regions[tree.get("region", name)] = tree
+    return {**trees.get(MAIN_FILE, {}), "services": services, "regions": regions}
 
 
 def _line_changes(name: str, old: bytes | None, new: bytes | None) -> Iterator[SettingChange]:

@@ -24,7 +24,7 @@ POINTERS = {
         "list the `servers` in `balancer.pools`, and name that `pool` in a route"
     ),
     "bind frontend frontends entry_points": "write `balancer.listen`",
-    "locations routers acl middlewares": "write `balancer.routes`: see docs/reference/routing.md",
+    "locations routers acl middlewares": "write a service's `http.routes`: see docs/howto/site-routes.md",
     "return": "write `redirect` or `respond` in a route",
     "strip_prefix": "write `rewrite: {prefix: /}` in a route",
     "proxy_set_header header_up": "write `request_headers` in a route",

@@ -14,6 +14,7 @@ from hashlib import blake2b
 from pathlib import Path
 
 MAIN_FILE = "gslb.yaml"
+SERVICES = "services"  # the folder for the files of services
 NAME_FOLDER = (
     "run this in the cluster's folder, or give the directory of gslb.yaml with --config or "
     "GSLB_CONFIG"
@@ -27,6 +28,12 @@ def volume_version(directory: Path) -> str:
         return str((directory / "..data").readlink())
     except OSError:
         return ""
+
+
+def settings_files(directory: Path) -> list[str]:
+    """Return the relative paths of the YAML files in a directory and in its folder of services."""
+    paths = (*directory.glob("*.yaml"), *directory.glob(f"{SERVICES}/*.yaml"))
+    return [str(path.relative_to(directory)) for path in paths]
 
 
 class ConfigTexts:
@@ -43,12 +50,24 @@ class ConfigTexts:
         self._texts_read: dict[str, bytes] = {}
 
     def names(self) -> list[str]:
-        """List the directory, or raise `OSError`."""
+        """List the directory and its folder of services by relative path, or raise `OSError`."""
         if self._saved_texts is not None:
-            return sorted(name for name in self._saved_texts if "/" not in name)
-        return sorted(
-            path.name for path in self.directory.iterdir() if not path.name.startswith(".")
-        )
+            saved = self._saved_texts
+            return sorted(one for one in saved if "/" not in one or one.startswith(f"{SERVICES}/"))
+        names = self._list("")
+        if (self.directory / SERVICES).is_dir():
+            try:
+                names += self._list(SERVICES)
+            except OSError:
+                names.append(f"{SERVICES}/*.yaml")  # reading it fails, too, if anybody needs it
+            # These aren't read either, and that is reported.
+            nested = self.directory.glob(f"{SERVICES}/[!.]*/[!.]*.yaml")
+            names += (str(path.relative_to(self.directory)) for path in nested)
+        return sorted(names)
+
+    def _list(self, folder: str) -> list[str]:
+        paths = (self.directory / folder).iterdir()
+        return [str(Path(folder, path.name)) for path in paths if not path.name.startswith(".")]
 
     def read(self, path: Path, size_max: int) -> bytes:
         """Read up to ``size_max`` + 1 bytes of a file, or raise `OSError`."""

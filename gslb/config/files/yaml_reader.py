@@ -21,7 +21,7 @@ from ruamel.yaml.reader import Reader, ReaderError
 from yaml.cyaml import CParser
 
 from gslb.config.files import invisible
-from gslb.config.yaml_tree import YamlMapping, YamlSequence
+from gslb.config.yaml_tree import ForeignLine, YamlMapping, YamlSequence
 from gslb.errors import ConfigProblem
 
 FILE_BYTES_MAX = 8 << 20
@@ -71,6 +71,7 @@ class Document:
 
     A value is addressed by its path, a tuple of keys and list indexes such as `("edge", "dns",
     "listen", 0)`. Checks report an error with `add_at`, which looks up the line of that path.
+    The tree may have values of other files, and an error in one of them names that file.
 
     Attributes:
         file: Its name, for messages.
@@ -78,8 +79,10 @@ class Document:
         problems: The errors found so far.
         invalid_paths: The paths of the values that the schema rejected.
         tolerated: The errors with which a node still loads the file: see `tolerate`.
-        empty_keys: The line and the name of each key that has nothing after it, not even `null`.
+        empty_keys: The file, the line and the name of each key that has nothing after it.
         is_oversized: Whether it is so large, with its aliases, that validating it takes much memory.
+        value_count: Its values, with its aliases written out.
+        text_bytes: Likewise, the size of its keys and values.
     """
 
     file: str
@@ -87,8 +90,10 @@ class Document:
     problems: list[ConfigProblem] = field(default_factory=list)
     invalid_paths: list[tuple[str | int, ...]] = field(default_factory=list)
     tolerated: list[ConfigProblem] = field(default_factory=list)
-    empty_keys: set[tuple[int, str]] = field(default_factory=set)
+    empty_keys: set[tuple[str, int, str]] = field(default_factory=set)
     is_oversized: bool = False
+    value_count: int = 0
+    text_bytes: int = 0
     _spellings: dict[str, dict[str, str]] = field(default_factory=dict, init=False)
 
     def spelling(self, section: str, name: str) -> str:
@@ -151,8 +156,8 @@ class Document:
             message, remedy = _without_credentials(message), _without_credentials(remedy)
             if len(message) > MESSAGE_MAX:
                 message = f"{message[: MESSAGE_MAX // 2]}…{message[-MESSAGE_MAX // 2 :]}"
-            key = dotted(path)
-            problems.append(ConfigProblem(self.file, line, key, message, remedy, remedy_version))
+            file, key = self.file_of(line), dotted(path)
+            problems.append(ConfigProblem(file, int(line), key, message, remedy, remedy_version))
         elif len(problems) == PROBLEMS_MAX:
             message = f"there are more than {PROBLEMS_MAX} errors in this file"
             remedy = "correct these first"
@@ -198,6 +203,20 @@ class Document:
             return max(self.tree.line, 1)
         container, key = holder
         return container.lines[key]  # type: ignore[index]  # the key fits its container
+
+    def file_of(self, line: int) -> str:
+        """Return the file of one of the lines in the tree."""
+        return line.file if isinstance(line, ForeignLine) else self.file
+
+    def place(self, *path: str | int) -> str:
+        """Return the file and the line of the deepest existing value on ``path``, for a message."""
+        line = self.line(*path)
+        return f"{self.file_of(line)}:{int(line)}"
+
+    def has_no_value(self, mapping: YamlMapping, key: str) -> bool:
+        """Return whether a key in the tree has nothing after it, not even `null`."""
+        line = mapping.lines[key]
+        return mapping[key] is None and (self.file_of(line), line, key) in self.empty_keys
 
     def line_of(self, word: str, *path: str | int) -> int:
         """Return the line of the key or value ``word`` below ``path``, else that of ``path``."""
@@ -384,6 +403,8 @@ class _Builder:
                     raise _FatalError(event.start_mark.line + 1, "a second document begins", remedy)
             elif _kind(event) not in {"DocumentEndEvent", "StreamEndEvent"} and documents:
                 tree = self._build_value(event, 0)
+        self._document.value_count = self._value_count
+        self._document.text_bytes = self._text_bytes
         return tree
 
     def _build_value(self, event: Event, depth: int) -> Any:
@@ -483,7 +504,7 @@ class _Builder:
             value_event = next(self._events)
             value = self._build_value(value_event, depth + 1)
             if value is None and _kind(value_event) == "ScalarEvent" and not value_event.value:
-                self._document.empty_keys.add((key_line, key))
+                self._document.empty_keys.add((self._document.file, key_line, key))
 
             if key in mapping:
                 remedy = f"it is on line {mapping.lines[key]}, too: remove one"

@@ -5,13 +5,38 @@ JSON, so text is never converted to a number. The description of each field appe
 docs/reference/configuration.md, which config/reference.py generates.
 """
 
+from typing import Annotated, Any
+
 from pydantic import Field, InstanceOf
 
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.service_routes import ImplicitRoute, ServiceRoute
+from gslb.config.schema.services import ServiceSection
 from gslb.errors import ConfigProblem, NoBalancer, UnknownName
 from gslb.model import SharedBytes
+from gslb.model.keys import Hint, Section, WrittenAs
+
+
+class MainFile(ClusterFile):
+    """`gslb.yaml` as it is written. Its further keys are no part of `Config`."""
+
+    balancer: Annotated[Any, WrittenAs(BalancerSection), Hint("[mapping](#balancer)")] = Field(
+        None,
+        description=(
+            "the settings of all regions' balancers, with any of their keys except `routes`: see "
+            "docs/howto/shared-settings.md"
+        ),
+    )
+    service_files: bool = Field(
+        False, description="whether the files in the folder `services/` have more `services`"
+    )
+
+
+class ServicesFile(Section):
+    """A file with some of the services, for editors. Its content is validated in gslb.yaml."""
+
+    services: dict[str, ServiceSection] = Field(description="services, as in gslb.yaml")
 
 
 class Config(ClusterFile):

@@ -39,7 +39,7 @@ def _check_value(document: Document, value: Any, annotation: Any, path: KeyPath)
                 continue
             elif item is not None:
                 _check_value(document, item, fields[key].annotation, (*path, key))
-            elif (value.lines[key], key) in document.empty_keys:
+            elif document.has_no_value(value, key):
                 _check_empty(document, (*path, key), fields[key], is_condition=kind is MatchSection)
 
 

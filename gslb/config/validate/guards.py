@@ -120,7 +120,7 @@ def _message(ways: Sequence[Way], places: _Places) -> str:
         request = way.sample if way.route is not None else "a connection to this listener"
     if guard.route is not None:
         document, path = places.of_route(guard.table, guard.route)
-        line = f"{PurePath(document.file).name}:{document.line(*path)}"
+        line = PurePath(document.place(*path)).name
         owner = f"{guard.host} {guard.route.path_label} ({line})".lstrip()
     if way.kind == "region":
         owner += f" in {guard.table.region.name}"

@@ -14,11 +14,9 @@ from typing import Any
 
 from gslb.admin.access_file import new_admin_certificate
 from gslb.common.json_documents import JsonObject
+from gslb.config.files.documents import complete_documents
 from gslb.config.files.texts import MAIN_FILE, ConfigTexts
-from gslb.config.files.yaml_reader import read
 from gslb.config.schema.config import Config
-from gslb.config.schema.pool import PoolSection
-from gslb.config.schema.short_forms import expand
 from gslb.model import host_of
 from gslb.tools.demo.ports import free_port
 
@@ -82,14 +80,14 @@ class StandIn:
         (directory / "drill.key").write_text(pair.key)
         for name in ("cookie.key", "cluster.key"):
             (directory / name).write_text(secrets.token_hex(32))
-        for name in self._texts.names():
-            if name.endswith(".yaml"):
-                real = read(name, self._texts.contents[name]).tree
-                content = self._cluster(real) if name == MAIN_FILE else self._region(real)
-                if name == MAIN_FILE and not with_spillover:
-                    for service in content["services"].values():
-                        service["spillover"] = "off"
-                (directory / name).write_text(json.dumps(content, indent=2))
+        main, regions = complete_documents(ConfigTexts(self._texts.directory, self._texts.contents))
+        files = {name: self._region(region.tree) for name, region in regions.items()}
+        files[MAIN_FILE] = self._cluster(main.tree)
+        if not with_spillover:
+            for service in files[MAIN_FILE]["services"].values():
+                service["spillover"] = "off"
+        for name, content in files.items():
+            (directory / name).write_text(json.dumps(content, indent=2))
 
     def _listen(self) -> str:
         return f"{LOOPBACK}:{free_port()}"
@@ -164,7 +162,7 @@ class StandIn:
         }
 
     def _pool(self, real: JsonObject) -> JsonObject:
-        count = min(len(expand(real, PoolSection).get("servers", ())) or 1, SERVERS_MAX)
+        count = min(len(real.get("servers", ())) or 1, SERVERS_MAX)
         health = real.get("health")
         return _only(POOL, real) | {
             "servers": [{"host": LOOPBACK, "port": free_port()} for _ in range(count)],

@@ -23,6 +23,7 @@ from gslb.config.compile.certificate_names import automatic_names
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.credentials import added_credentials, trust_findings
 from gslb.config.files.deploy_keys import PUBLIC_FILE
+from gslb.config.files.texts import settings_files
 from gslb.errors import GslbError, TlsError
 from gslb.http.tls.pem import CERTIFICATES, find_blocks
 from gslb.tools.credentials import new_token
@@ -135,7 +136,7 @@ def other_edges(directory: Path, names: Collection[str]) -> list[str]:
 def set_edits_aside(directory: Path, confirmed: Mapping[str, bytes]) -> Path | None:
     """Give `config/` the confirmed texts. Return the folder that has its edits, if it had any."""
     config = directory / CONFIG
-    names = {*confirmed, *(path.name for path in config.glob("*.yaml"))}
+    names = {*confirmed, *settings_files(config)}
     current = {name: (config / name).read_bytes() for name in names if (config / name).exists()}
     if current == confirmed:
         return None

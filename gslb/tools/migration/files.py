@@ -35,7 +35,8 @@ class ExistingFolder:
         regions: The region names that are taken, each with its region if it can be reused.
         targets: What DNS answers for each region.
         urls: The URLs of the regions.
-        services: The names of the services.
+        services: The file of each service.
+        service_texts: The text of each of these files.
         open_pools: See `regions_without_routes`.
     """
 
@@ -46,7 +47,8 @@ class ExistingFolder:
     targets: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     urls: frozenset[str] = frozenset()
     has_secondaries: bool = False  # whether the first zone has any
-    services: frozenset[str] = frozenset()
+    services: Mapping[str, str] = field(default_factory=dict)
+    service_texts: Mapping[str, str] = field(default_factory=dict)
     open_pools: Mapping[str, str | None] = field(default_factory=dict)
 
 
@@ -103,16 +105,22 @@ def config_files(
 
     service_lines: list[str] = []
     for name, service in zone.services.items():
-        if name in folder.services and zone.name in folder.zones:
+        file = folder.services.get(name) if zone.name in folder.zones else None
+        if file is None:
+            service_lines += _service_lines(name, service)
+        elif file == MAIN_FILE:
             main = _with_missing_keys(main, "services", name, _service_keys(service))
         else:
-            service_lines += _service_lines(name, service)
+            text = files.get(file, folder.service_texts[file])
+            files[file] = _with_missing_keys(text, "services", name, _service_keys(service), file)
     return {**files, MAIN_FILE: _with_entries(main, "services", service_lines)}
 
 
-def _with_missing_keys(main: str, section: str, name: str, keys: Mapping[str, object]) -> str:
-    """Add to a zone or a service in gslb.yaml those keys that it doesn't have."""
-    text = YamlText(MAIN_FILE, main)
+def _with_missing_keys(
+    content: str, section: str, name: str, keys: Mapping[str, object], file: str = MAIN_FILE
+) -> str:
+    """Add to a zone or a service in the text of a file those keys that it doesn't have."""
+    text = YamlText(file, content)
     spellings = {key.lower().removesuffix("."): key for key in text.names(section)}
     path = [section, spellings[name]]
     written = text.names(*path)

@@ -1,14 +1,16 @@
 """Reads the configuration folder into which a zone is imported, and writes the new files."""
 
+import os
 import shutil
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
 from gslb.config.files import yaml_reader
+from gslb.config.files.documents import service_files
 from gslb.config.files.texts import MAIN_FILE, ConfigTexts
 from gslb.config.files.zone_names import nameservers
-from gslb.config.load import load
+from gslb.config.load import load_settings
 from gslb.config.schema.config import Config
 from gslb.errors import ConfigError, ConfigProblem, GslbError
 from gslb.tools.init.host_folders import load_without_secrets
@@ -29,8 +31,8 @@ class _WithNewFiles(ConfigTexts):
         return sorted({*super().names(), *self._files})
 
     def read(self, path: Path, size_max: int) -> bytes:
-        if path.name in self._files and path.parent == self.directory:
-            return self._files[path.name].encode()
+        if (name := os.path.relpath(path, self.directory)) in self._files:
+            return self._files[name].encode()
         return super().read(path, size_max)
 
 
@@ -46,7 +48,9 @@ def read_folder(directory: Path) -> ExistingFolder:
         raise GslbError(
             f"{directory} is not empty and has no {MAIN_FILE}: choose another with --into"
         )
-    config = load(directory, environment=None, geo_files=False)
+    texts = ConfigTexts(directory)
+    config = load_settings(texts)
+    owners = service_files(texts.contents)
     regions: dict[str, ImportedRegion | None] = {}
     for path in directory.glob("[!.]*.yaml"):
         # The file's name is taken, even if its region has a different name.
@@ -78,19 +82,24 @@ def read_folder(directory: Path) -> ExistingFolder:
         },
         frozenset(region.url for region in config.regions.values()),
         has_secondaries=bool(first_zone and config.zones[first_zone].secondaries),
-        services=frozenset(config.services),
+        services={name.lower().removesuffix("."): file for name, file in owners.items()},
+        service_texts={file: texts.contents[file].decode() for file in owners.values()},
         open_pools=regions_without_routes(config),
     )
 
 
-def add_to_folder(directory: Path, files: Mapping[str, str]) -> Config:
+def add_to_folder(
+    directory: Path, files: Mapping[str, str], edited: Collection[str] = ()
+) -> Config:
     """Add files to a configuration that may be in use, and return the new configuration.
+
+    Only gslb.yaml and the files in ``edited`` may exist already.
 
     Raises:
         GslbError: If a file already exists or the result would be invalid. Nothing is written,
             unless only keys are missing that the operator has to add, such as `allow_plaintext`.
     """
-    for name in files.keys() - {MAIN_FILE}:
+    for name in files.keys() - {MAIN_FILE, *edited}:
         if (directory / name).exists():
             raise GslbError(f"nothing was written, since {directory / name} already exists")
     directory = directory.absolute()

@@ -1,6 +1,5 @@
 """The memory of an edge and a region node on two cores, with the sample configuration."""
 
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,6 +14,7 @@ from tests.lab.bench.machine import (
     tree,
     wait_for,
 )
+from tests.support.config.sample_files import whole_sample
 
 ROOT = Path(__file__).parents[3]
 DNS_PORT = 5300
@@ -32,7 +32,9 @@ def rows(processes: Processes, options: Options) -> Iterator[Row]:
 
 
 def _measure(folder: Path, program: str) -> tuple[float, float]:
-    shutil.copytree(ROOT / "regions", folder / "regions")
+    (folder / "regions").mkdir(parents=True)
+    for file in (ROOT / "regions").glob("*.yaml"):  # in a form that earlier builds read, too
+        (folder / "regions" / file.name).write_text(whole_sample(file))
     (folder / "data").symlink_to(ROOT / "data")
     cores = f"{SERVER_CORE},{LOAD_CORE}"
     with Processes(folder) as processes:

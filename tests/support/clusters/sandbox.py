@@ -36,7 +36,7 @@ from tests.support.clocks.wrong_clock import with_clock_site
 from tests.support.clusters.constants import NO_GRADUAL_RETURN, constants_environment
 from tests.support.clusters.fork_server import ForkedProcess, ForkServer
 from tests.support.config.config_file import ConfigFile
-from tests.support.config.sample_files import basic_sample
+from tests.support.config.sample_files import basic_sample, whole_sample
 from tests.support.geo.small_geo import small_geo
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -186,7 +186,8 @@ class Sandbox:
         self.constants: dict[str, float] = dict(NO_GRADUAL_RETURN)
         self._clusters: list[Cluster] = []
         for source in sorted(files.glob("*.yaml")):
-            text = source.read_text() if full_stack or files != SAMPLE else basic_sample(source)
+            read = whole_sample if full_stack else basic_sample
+            text = read(source) if files == SAMPLE else source.read_text()
             text = text.replace("../data/gslb-geo.mmdb", str(small_geo()))
             text = re.sub(
                 r"(?<=127\.0\.0\.1:)\d{4,5}|(?<=port: )\d{4,5}",
@@ -239,6 +240,13 @@ class Sandbox:
     def file(self, name: str) -> ConfigFile:
         """One of the configuration files, such as "eu-west.yaml"."""
         return ConfigFile(self.config / name)
+
+    def serve_only(self, services: dict[str, Any], region: str) -> None:
+        """Replaces the services by these, which have `http`, and moves them to one region."""
+        main = self.file("gslb.yaml")
+        main.set("services", {name: one | {"regions": [region]} for name, one in services.items()})
+        main.set("zones/example.com/records", [])
+        self.file(f"{region}.yaml").remove("balancer/routes")
 
     def add_edge(self, name: str) -> dict[str, int]:
         """Adds an edge to edge-1; returns its ports: `dns`, `frontdoor`, `admin`."""

@@ -22,5 +22,8 @@ def parse_yaml(text: str) -> Any:
 
 def schema_errors(path: Path) -> list[str]:
     kind = "cluster" if path.name == "gslb.yaml" else "region"
-    errors = validator(kind).iter_errors(parse_yaml(path.read_text()))
+    content = parse_yaml(path.read_text())
+    if kind == "region" and isinstance(content, dict) and content.keys() == {"services"}:
+        kind = "services"
+    errors = validator(kind).iter_errors(content)
     return [f"JSON Schema: {error.json_path}: {error.message}" for error in errors]

@@ -180,6 +180,15 @@ def test_a_configured_service_gets_the_primary_of_the_export(folder):
     assert [folder.answer(name, "Berlin") for name in (ZONE, WWW)] == [ASHBURN, ASHBURN]
 
 
+def test_a_service_in_its_own_file_is_edited_there(folder):
+    (folder.config / "services").mkdir()
+    file = ConfigFile(folder.config / "services/www.yaml")
+    file.write({"services": {WWW: folder.main.remove(f"services/{WWW}")}})
+    folder.imports([alias(ZONE, WWW), *failover(WWW, ASHBURN, FRANKFURT)])
+    assert "steering" in file.get(f"services/{WWW}")
+    assert folder.answer(WWW, "Berlin") == ASHBURN
+
+
 def test_a_configured_wildcard_service_is_steered_too(folder):
     folder.main.replace_text(f"  {WWW}:", f'  "*.{ZONE}":')
     folder.imports(failover(f"*.{ZONE}", ASHBURN, FRANKFURT))

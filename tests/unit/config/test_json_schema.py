@@ -88,7 +88,7 @@ RIGHT_AND_WRONG = [
     (service, "check: {type: http, path: /, expect: 200}", "check: {type: tcp, path: /}"),
     (pool, "algorithm: LEAST-CONN", "algorithm: least_conections"),
     (pool, "algorithm: {Maglev: {table_size: 251}}", "algorithm: {maglev: {size: 251}}"),
-    (pool, "health: none", "health: {path: /}"),
+    (pool, "health: none", "health: /"),
     (pool, "health: {type: http, interval: 1s}", "health: {type: htp}"),
     (pool, "retries: {on: [connect, 503]}", "retries: {on: [connect, 404]}"),
     (pool, "sticky: {failback: never}", "sticky: true"),
