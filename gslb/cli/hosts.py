@@ -26,7 +26,6 @@ from gslb.common.text import some_names
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load_settings
 from gslb.config.schema.config import Config
-from gslb.config.schema.service_routes import ServiceRoute
 from gslb.errors import ConfigError, GslbError, UnknownName
 from gslb.model.findings import accept_option, unaccepted
 from gslb.tools.init import redis_files
@@ -36,6 +35,7 @@ from gslb.tools.init.changes import (
     delegation_steps,
     expected_findings,
 )
+from gslb.tools.init.common_settings import CommonSettings
 from gslb.tools.init.host_folders import CONFIG, ClusterFolder, write_host_folder
 from gslb.tools.init.layout import Host, NewRegion
 from gslb.tools.init.remote import install_hosts
@@ -140,6 +140,7 @@ def add(**host_values: Any) -> None:
     """Add edges, regions and hosts to the files, and print the next steps.
 
     The options are those of gslb init. A region joins the services that have all other regions.
+    It gets `balancer` of gslb.yaml, and a copy of what all other regions have in their own files.
     """
     options = HostOptions(**host_values)
     if options.is_empty:
@@ -163,8 +164,9 @@ def add(**host_values: Any) -> None:
             )
         if layout.regions[name].has_shared_address:
             echo(f"note: {shared_address_note(layout.regions[name])}")
-    if options.regions and _has_routes_in_regions(folder):
-        echo("note: other regions have `routes`. Copy them and their pools before you apply")
+    if options.regions:
+        for note in _copy_notes(change.common):
+            echo(f"note: {note}")
     for note in redis_notes([*folder.hosts.values(), *added]):
         echo(f"note: {note}")
 
@@ -183,9 +185,19 @@ def add(**host_values: Any) -> None:
     _print_steps([*steps, *delegation_steps("add", config, folder.config)])
 
 
-def _has_routes_in_regions(folder: ClusterFolder) -> bool:
-    routes = (route for one in folder.config.balancers.values() for route in one.routes)
-    return not all(isinstance(route, ServiceRoute) for route in routes)
+def _copy_notes(common: CommonSettings) -> Iterator[str]:
+    if copied := common.copied_keys:
+        yield (
+            f"copied what all other regions have in their files: {', '.join(copied)}. To write "
+            "settings only once, move them to `balancer` in gslb.yaml"
+        )
+    if "routes" in common.left_out:
+        yield "other regions have `routes`. Copy them and their pools before you apply"
+    if others := [key for key in common.left_out if key != "routes"]:
+        yield (
+            f"not copied, since they differ between regions or belong to one: {', '.join(others)}. "
+            "Write those that you need before you apply"
+        )
 
 
 def _traffic_step(region: NewRegion, host: Host) -> str:

@@ -5,14 +5,9 @@ url: "http://172.28.0.13"
 capacity: 20000
 
 balancer:
-  workers: 1
-  listen: ["0.0.0.0:80"]
-  admin: "0.0.0.0:9470"
   pools:
     web:
-      algorithm: least_connections
       servers:
         - {id: web-1, host: 172.28.0.23, port: 9001}
         - {id: web-2, host: 172.28.0.23, port: 9002}
         - {id: web-3, host: 172.28.0.23, port: 9003}
-      health: {type: http, path: /health, interval: 1s, timeout: 500ms}

@@ -23,6 +23,15 @@ edge:
 edges:
   edge-1: {}
 
+balancer:  # for all regions, whose files have the servers
+  workers: 1
+  listen: ["0.0.0.0:80"]
+  admin: "0.0.0.0:9470"
+  pools:
+    web:
+      algorithm: least_connections
+      health: {type: http, path: /health, interval: 1s, timeout: 500ms}
+
 zones:
   example.com:
     nameservers: {ns1: ["172.28.0.53"]}

@@ -10,7 +10,7 @@ image:
   pullSecrets: []  # names
 
 # The files of these two appear together in /etc/gslb. You create both; a change is applied without a restart.
-configMap: gslb  # gslb.yaml and the files of all regions
+configMap: gslb  # gslb.yaml, and the files of all regions and services
 secret: gslb  # the files that they name, such as cluster.key
 
 # For all pods.
@@ -41,6 +41,7 @@ edge:
   tolerations: []
 
 # Region nodes. A cluster with an ingress controller doesn't need them.
+# `balancer` in gslb.yaml has the settings that they share, such as `listen` with these ports.
 balancer:
   enabled: false
   replicas: 2

@@ -4,7 +4,7 @@ import copy
 import os
 import shutil
 import tempfile
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from ipaddress import ip_address
@@ -16,10 +16,11 @@ from gslb.admin.operators import fingerprint
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files import yaml_reader
 from gslb.config.files.credentials import added_credentials, trust_findings
+from gslb.config.files.documents import service_files
 from gslb.config.files.texts import MAIN_FILE, ConfigTexts
 from gslb.config.files.zone_names import absolute, nameservers
 from gslb.config.schema.config import Config
-from gslb.config.schema.service_routes import HttpSection
+from gslb.config.schema.routes import RouteSection
 from gslb.control.plans.comparison.comparison import compare_plans
 from gslb.errors import ConfigError, GslbError
 from gslb.health.checks.http import HttpCheck
@@ -30,6 +31,7 @@ from gslb.steering.geo.locate import Locator
 from gslb.tools.credentials import public_key_of
 from gslb.tools.delegation.parent_records import delegation_records, parent_zone, zone_file
 from gslb.tools.init import redis_files, yaml_files
+from gslb.tools.init.common_settings import CommonSettings
 from gslb.tools.init.folder import admin_url, below, needs_listing, new_host_files, write_files
 from gslb.tools.init.host_folders import (
     ADMIN_CERTIFICATE,
@@ -63,12 +65,6 @@ def current_layout(folder: ClusterFolder) -> ClusterLayout:
     limits = {server.max_connections for pool in pools for server in pool.servers}
     if len(limits) == 1:
         layout.max_connections = limits.pop() or None
-
-    # Rules that differ between regions need a decision, so `gslb apply` asks about those.
-    for key in ("allow", "deny"):
-        rules = [getattr(balancer, key) for balancer in config.balancers.values()]
-        if any(rules) and len(set(map(frozenset, rules))) == 1:
-            layout.access[key] = rules[0]
     return layout
 
 
@@ -99,15 +95,21 @@ def delegation_steps(verb: str, larger: Config, smaller: Config) -> Iterator[str
             yield f"{where}, {verb} these records:\n{records}"
 
 
-def _fits_new_region(http: HttpSection) -> bool:
-    """Return whether the routes of a service need nothing that the file of a new region lacks."""
+def _fit_new_region(routes: Iterable[RouteSection], common: CommonSettings) -> bool:
+    """Return whether these routes need nothing that a new region lacks."""
+    limits = common.limits
     return not any(
-        route.limits
+        not limits.issuperset(route.limits)
         or route.match.listener
         or route.requires_certificate
-        or any(pool != yaml_files.POOL for _, pool in route.pools_named())
-        for route in http.routes_for("")
+        or any(pool != common.pool for _, pool in route.pools_named())
+        for route in routes
     )
+
+
+def _append_once(text: YamlText, path: list[str], name: str, entry: str) -> None:
+    if name not in text.names(*path):  # with an alias, several paths lead to one list
+        text.append(path, entry)
 
 
 class ClusterChange:
@@ -116,6 +118,7 @@ class ClusterChange:
     Attributes:
         removed: The paths in the folder that are to be deleted.
         waiting_services: For each new region, the services whose routes it can't serve yet.
+        common: What a new region gets from the others.
     """
 
     def __init__(self, folder: ClusterFolder) -> None:
@@ -130,6 +133,10 @@ class ClusterChange:
         self._edited: dict[str, str] = {}  # likewise
         self.removed: list[str] = []
         self.waiting_services: dict[str, list[str]] = {}
+        self.common = CommonSettings.of(folder.texts)
+        own_routes = (one.routes for one in folder.config.as_written().balancers.values())
+        if not _fit_new_region(next(own_routes, ()), self.common):
+            self.common.leave_out_routes()
 
     # Adding
 
@@ -180,42 +187,60 @@ class ClusterChange:
             entry = f"{nameserver_of(name)}: {flow(addresses)}"
             if not config.zones[host_name(zone)].nameservers[listed.lower()]:
                 entry = f"{nameserver_of(name)}.{self._folder.domain}.: []"
-            self._append_once(["zones", zone, "nameservers"], entry.partition(":")[0], entry)
+            _append_once(self._main, ["zones", zone, "nameservers"], entry.partition(":")[0], entry)
 
     def _add_region(self, layout: ClusterLayout, region: NewRegion) -> None:
         config = self._folder.config
         name = region.site.name
         sections = [service.http for service in config.services.values() if service.http]
         has_logins = any(route.access.auth for http in sections for route in http.routes_for(""))
+        common = self.common
+        has_routes = bool(common.copied.get("routes"))
         joined, waiting = [], []
-        for written in self._main.names("services"):
+        for written, text in self._services():
             service = config.services[written.lower().removesuffix(".")]
             # A service that leaves out a region does so on purpose.
             if not config.regions.keys() <= set(service.regions):
                 continue
             # Without `http`, it would get a route for all hosts, which leads around the logins.
-            fits = _fits_new_region(service.http) if service.http else not has_logins
+            fits = (
+                _fit_new_region(service.http.routes_for(""), common)
+                if service.http
+                else has_routes or not has_logins
+            )
             if region.servers and not fits:
                 waiting.append(written)
             else:
                 joined.append(service)
-                self._append_once(["services", written, "regions"], name, flow(name))
+                _append_once(text, ["services", written, "regions"], name, flow(name))
 
-        text = YamlText(f"{CONFIG}/{name}.yaml", yaml_files.region_file(layout, region))
+        text = YamlText(f"{CONFIG}/{name}.yaml", yaml_files.region_file(layout, region, common))
         if waiting:
             self.waiting_services[name] = waiting
-        if waiting and not joined:
+        if waiting and not joined and not has_routes:
             # Its pool would otherwise get all requests, without the logins of those services.
             text.append(["balancer"], "routes: [{match: {}, respond: {status: 404}}]")
-        elif region.servers and len({service.http is None for service in joined}) > 1:
+        elif (
+            region.servers
+            and not has_routes
+            and len({service.http is None for service in joined}) > 1
+        ):
             # A pool that a service names has no implicit route for the others.
-            text.append(["balancer"], f"routes: [{{match: {{}}, pool: {yaml_files.POOL}}}]")
+            text.append(["balancer"], f"routes: [{{match: {{}}, pool: {flow(common.pool)}}}]")
         self._texts[f"{name}.yaml"] = text.text.encode()
         self._added[f"{CONFIG}/{name}.yaml"] = text.text
 
-    def _append_once(self, path: list[str], name: str, entry: str) -> None:
-        if name not in self._main.names(*path):  # with an alias, several paths lead to one list
-            self._main.append(path, entry)
+    def _services(self) -> Iterator[tuple[str, YamlText]]:
+        """Yield each service's name as it is written, and its file. Changes of that are kept."""
+        for name, file in service_files(self._texts).items():
+            if file == MAIN_FILE:
+                yield name, self._main
+                continue
+            text = YamlText(f"{CONFIG}/{file}", self._texts[file].decode())
+            before = text.text
+            yield name, text
+            if text.text != before:
+                self._replace_text(file, text)
 
     def _add_host(self, name: str, host: Host) -> None:
         folder = self._folder
@@ -277,7 +302,11 @@ class ClusterChange:
         """Set the `nodes` of a region to the number of its listed hosts."""
         for file in self._files_of(region):
             text = YamlText(f"{CONFIG}/{file}", self._texts[file].decode())
-            text.put(["balancer"], "nodes", str(len(self._listed[region])))
+            count = len(self._listed[region])
+            if text.names("balancer"):
+                text.put(["balancer"], "nodes", str(count))
+            else:  # all its settings are in gslb.yaml
+                text.put([], "balancer", flow({"nodes": count}))
             self._replace_text(file, text)
 
     def _replace_text(self, file: str, text: YamlText) -> None:
@@ -312,10 +341,14 @@ class ClusterChange:
             del self._texts[file]
             self.removed.append(f"{CONFIG}/{file}")
         self._listed.pop(name, None)
+        others = [one for region, one in self._folder.config.balancers.items() if region != name]
+        for pool in self._main.names("balancer", "pools") if others else ():
+            if not any(pool in balancer.pools for balancer in others):
+                self._main.remove(["balancer", "pools"], pool.__eq__)
         # Policies that name it need a decision, so the check reports them.
-        for service in self._main.names("services"):
+        for service, text in self._services():
             for key in ("regions", "urls", "addresses"):
-                self._main.remove(["services", service, key], name.__eq__)
+                text.remove(["services", service, key], name.__eq__)
 
     def _nameserver_entries(self, edge: str) -> dict[str, str]:
         """Return an edge's key in `nameservers` by zone, both as they are written."""

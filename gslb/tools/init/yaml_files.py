@@ -1,12 +1,13 @@
 """The texts of the configuration files that ``gslb init`` writes."""
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from gslb.config.files.texts import MAIN_FILE
 from gslb.model import Spillover
 from gslb.model.types import NAME_MAX
 from gslb.tools.init import redis_files
+from gslb.tools.init.common_settings import POOL, CommonSettings, Settings, is_portable
 from gslb.tools.init.layout import ClusterLayout, NewRegion
 from gslb.tools.yaml_values import flow
 
@@ -18,7 +19,6 @@ SPILLOVER_MEANINGS = {
 }
 ADMIN_PORT = 9470
 ALERTS_FILE = "alerts.key"
-POOL = "web"  # the only one of a new region
 
 
 def yaml_files(
@@ -33,13 +33,13 @@ def yaml_files(
     """
     files = {MAIN_FILE: _join(_cluster_file(layout, public_keys, token_hash))}
     for name, region in layout.regions.items():
-        files[f"{name}.yaml"] = region_file(layout, region)
+        files[f"{name}.yaml"] = region_file(layout, region, _shared_settings(layout))
     return files
 
 
-def region_file(layout: ClusterLayout, region: NewRegion) -> str:
+def region_file(layout: ClusterLayout, region: NewRegion, common: CommonSettings) -> str:
     """Return the text of a region's file."""
-    return _join(_region_lines(layout, region))
+    return _join(_region_lines(layout, region, common))
 
 
 def _cluster_file(
@@ -59,7 +59,9 @@ def _cluster_file(
         "edges:\t# what differs from `edge`",
         *(f"  {edge_entry(name, edge, admin, dns)}" for name, edge in layout.edges.items()),
         "reload: {canary: 20s}\t# how long one node tries a change before the others",
+        "service_files: true\t# services may have files of their own, in services/",
         "",
+        *_balancer_section(layout),
         *_acme_section(layout),
         "# The files that are named here are in ../secrets or ../hosts. After a change: gslb hosts install",
         *_alerts_section(layout),
@@ -97,7 +99,7 @@ def _service_entries(layout: ClusterLayout) -> list[str]:
     lines = [f"  {flow(domain)}:", *common]
     if has_routes:
         lines += [
-            f"    http:{' &site' if others else ''}\t# for all regions, whose files have the pools",
+            f"    http:{' &site' if others else ''}\t# for all regions",
             "      routes:\t# the first match applies",
             f"        - {{match: {{}}, pool: {POOL}}}",
         ]
@@ -153,7 +155,7 @@ def _acme_section(layout: ClusterLayout) -> list[str]:
     return [*lines, ""]
 
 
-def _region_lines(layout: ClusterLayout, region: NewRegion) -> list[str]:
+def _region_lines(layout: ClusterLayout, region: NewRegion, common: CommonSettings) -> list[str]:
     site = region.site
     point = f"latitude: {site.location.latitude:.2f}, longitude: {site.location.longitude:.2f}"
     country = f", country: {site.location.country}" if site.location.country else ""
@@ -171,34 +173,27 @@ def _region_lines(layout: ClusterLayout, region: NewRegion) -> list[str]:
             f"check: {{{check}, url: {flow(f'https://{layout.domain}')}, expect: 200-399}}",
         ]
 
+    lines += [f"addresses: {flow(region.addresses)}\t# in DNS answers", ""]
+    lines.append(
+        "balancer:" + ("\t# what differs from `balancer` in gslb.yaml" if common.shared else "")
+    )
+    if len(region.hosts) > 1:
+        lines.append(f"  nodes: {len(region.hosts)}\t# fewer cause a ticket")
+    if (listeners := _listeners(region, common)) != common.shared.get("listen"):
+        lines += ["  listen:", *(f"    - {flow(listener)}" for listener in listeners)]
+    own = {key: value for key, value in common.copied.items() if key not in {"listen", "pools"}}
     lines += [
-        f"addresses: {flow(region.addresses)}\t# in DNS answers",
-        "",
-        "balancer:",
-        *(
-            [f"  nodes: {len(region.hosts)}\t# fewer cause a ticket"]
-            if len(region.hosts) > 1
-            else ()
-        ),
-        "  listen:",
+        *_copied_lines(own, "  "),
+        "  pools:\t# for the routes of the services",
+        f"    {flow(common.pool)}:",
+        *_copied_lines(common.copied_pool, "      "),
     ]
-    for host in _wildcards([*region.addresses, *region.host_addresses]):
-        lines += [
-            f'    - {{address: "{host}:443", tls: {{certificates: auto}}, http2: true}}',
-            f'    - {{address: "{host}:80", redirect_to_https: true}}',
-        ]
+    if common.pool not in common.shared.get("pools", ()):
+        defaults = _pool_lines(layout)
+        lines += (line for key, line in defaults.items() if key not in common.copied_pool)
     limit = f", max_connections: {layout.max_connections}" if layout.max_connections else ""
     return [
         *lines,
-        *(
-            f"  {key}: {flow(networks)}\t# as in the other regions"
-            for key, networks in layout.access.items()
-        ),
-        "  pools:\t# for the routes of the services in gslb.yaml",
-        f"    {POOL}:",
-        f"      health: {{{check}, host: {flow(layout.domain)}}}",
-        # With the default `max_open`, a client that provokes errors could take out half of the pool.
-        "      breaker: {error_rate: 20%, max_open: 25%}\t# takes out a failing server, if there are 4 or more",
         "      servers:"
         + ("\t# beyond max_connections, requests wait in a queue" if limit else ""),
         *(
@@ -206,6 +201,67 @@ def _region_lines(layout: ClusterLayout, region: NewRegion) -> list[str]:
             for host, port in region.servers
         ),
     ]
+
+
+def _copied_lines(settings: Settings, indent: str) -> Iterator[str]:
+    for key, value in settings.items():
+        if key == "routes" and value:
+            yield f"{indent}{key}:\t# as in the other regions"
+            yield from (f"{indent}  - {flow(route)}" for route in value)
+        else:
+            yield f"{indent}{key}: {flow(value)}\t# as in the other regions"
+
+
+def _shared_settings(layout: ClusterLayout) -> CommonSettings:
+    """Return what `_balancer_section` gives all regions. The first one chooses the listeners."""
+    first = next((region for region in layout.regions.values() if region.servers), None)
+    if first is None:
+        return CommonSettings()
+    return CommonSettings(
+        shared={"listen": _listeners(first, CommonSettings()), "pools": {POOL: {}}}
+    )
+
+
+def _balancer_section(layout: ClusterLayout) -> list[str]:
+    shared = _shared_settings(layout).shared
+    if not shared:
+        return []
+    return [
+        "balancer:\t# for all regions; a value in a region's file wins",
+        "  listen:",
+        *(f"    - {flow(listener)}" for listener in shared["listen"]),
+        "  pools:",
+        f"    {POOL}:\t# each region's file has its servers",
+        *_pool_lines(layout).values(),
+        "",
+    ]
+
+
+def _pool_lines(layout: ClusterLayout) -> dict[str, str]:
+    check = f"type: http, path: {flow(layout.health_path)}, host: {flow(layout.domain)}"
+    return {
+        "health": f"      health: {{{check}}}",
+        # With the default `max_open`, a client that provokes errors could take out half of the pool.
+        "breaker": "      breaker: {error_rate: 20%, max_open: 25%}"
+        "\t# takes out a failing server, if there are 4 or more",
+    }
+
+
+def _listeners(region: NewRegion, common: CommonSettings) -> list[Settings]:
+    """Return the listeners that the other regions have, for the address families of this one."""
+    listeners: list[Settings] = common.copied.get("listen") or common.shared.get("listen", [])
+    if listeners and not is_portable(listeners):  # those in gslb.yaml, which may need other pools
+        return [listener for listener in listeners if not listener.get("tcp")]
+    if not listeners:
+        listeners = [
+            {"address": "0.0.0.0:443", "tls": {"certificates": "auto"}, "http2": True},
+            {"address": "0.0.0.0:80", "redirect_to_https": True},
+        ]
+    hosts = _wildcards([*region.addresses, *region.host_addresses])
+    if {one["address"].rpartition(":")[0] for one in listeners} == set(hosts):
+        return listeners
+    by_port = {one["address"].rpartition(":")[2]: one for one in listeners}
+    return [{**one, "address": f"{host}:{port}"} for host in hosts for port, one in by_port.items()]
 
 
 def _wildcards(addresses: Iterable[str]) -> list[str]:

@@ -65,7 +65,7 @@ def test_a_new_region_joins_the_services_that_have_all_others():
     output = gslb(f"hosts add {PARIS}")
     assert "serves a.app.example.com, b.app.example.com, app.example.com." in output
     assert "paris  80/tcp, 443/tcp for everyone" in output
-    assert "path: /up" in Path("config/paris.yaml").read_text()
+    assert ClusterFolder(Path()).config.balancers["paris"].pools["web"].health.check.path == "/up"
     assert "max_connections: 10" in Path("config/paris.yaml").read_text()
     assert units("paris") == ["gslb-region@paris"]
     assert "gslb drain paris" in gslb("hosts remove paris")

@@ -59,17 +59,19 @@ def test_a_new_region_gets_no_route_around_a_login():
     main, oslo = ConfigFile(MAIN), ConfigFile(Path("config/oslo.yaml"))
     main.update("services/example.com/http", auth={"basic": {"file": "htpasswd"}})
     main.remove("services/www.example.com/http")
-    oslo.update("balancer", routes=[{"match": {}, "respond": {"body": "ok"}}])
+    oslo.add("balancer/pools/api", {"servers": ["b:1"]})
+    oslo.update("balancer", routes=[{"match": {}, "pool": "api"}])
     assert "paris.yaml is new, and serves example.com." in gslb(f"hosts add {PARIS}")
     assert routes_in("paris") == [(("example.com",), "web")]
 
 
 @pytest.mark.parametrize("route", ["pool: api", "pool: web, limits: [users]"])
 def test_a_new_region_stays_closed_until_it_has_what_the_routes_need(route):
-    gslb(f"{INIT} {OSLO}")
-    oslo = ConfigFile(Path("config/oslo.yaml"))
-    oslo.update("balancer", limits={"users": {"rate": "10/s"}})
-    oslo.add("balancer/pools/api", {"servers": [{"host": "b", "port": 1}]})
+    gslb(f"{INIT} {OSLO} --region Rome 198.51.100.80 a:1")
+    for name, rate in {"oslo": "10/s", "rome": "20/s"}.items():
+        region = ConfigFile(Path(f"config/{name}.yaml"))
+        region.update("balancer", limits={"users": {"rate": rate}})
+        region.add("balancer/pools/api", {"servers": [{"host": "b", "port": 1}]})
     ConfigFile(MAIN).replace_text("pool: web", route)
 
     output = " ".join(gslb(f"hosts add {PARIS}").split())

@@ -19,6 +19,12 @@ edges:
   eu-west-edge-0: {}
   us-east-edge-0: {}
 
+# For the region nodes of `balancer.enabled`, with the chart's ports. Regions with `targets` don't use it.
+balancer:
+  workers: 1
+  listen: ["0.0.0.0:8080"]  # the Service maps port 80 to this one
+  admin: "0.0.0.0:9470"
+
 zones:
   apps.example.com:
     nameservers: {ns1: ["192.0.2.53"], ns2: ["198.51.100.53"]}  # the Services of the edges
