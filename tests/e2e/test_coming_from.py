@@ -232,8 +232,10 @@ def test_gslb_answers_like_the_original(product, tmp_path, server_port):
     key.write_text("0123456789abcdef" * 4)
     box.file("gslb.yaml").add("secrets", {"cookie": {"file": str(key)}})
     region = box.file("eu-west.yaml")
-    balancer = parse(site.blocks(product, ports)[-1])["balancer"]
-    region.set("balancer", {**balancer, "workers": 0, "admin": region.get("balancer/admin")})
+    result = parse(site.blocks(product, ports)[-1])
+    box.serve_only(result["services"], "eu-west")
+    own = {"workers": 0, "admin": region.get("balancer/admin")}
+    region.set("balancer", result["balancer"] | own)
     with running(box.cluster(), "eu-west"):
         ours = site.results(product, ports)
 

@@ -57,8 +57,9 @@ def cart_server(host, port):
 def test_calls_are_balanced_and_the_long_polls_of_a_client_reach_one_server(small):
     port, listener = free_port(), f"127.0.0.1:{small.ports['8101']}"
     text = GUIDE.replace("10.0.", "127.0.").replace("50051", "8000").replace("8000", str(port))
-    settings = parse(text.replace("0.0.0.0:8101", listener))["balancer"]
-    small.file("eu-west.yaml").update("balancer", workers=0, **settings)
+    guide = parse(text.replace("0.0.0.0:8101", listener))
+    small.file("eu-west.yaml").update("balancer", workers=0, **guide["balancer"])
+    small.serve_only(guide["services"], "eu-west")
     all_polls = threading.Barrier(POLLS)
 
     def states():

@@ -317,7 +317,13 @@ def merged(old: Any, new: Any) -> Any:
     return new
 
 
-def problems(folder: Path, file: str, content: str, page: str | None = None) -> list[str]:
+def problems(
+    folder: Path,
+    file: str,
+    content: str,
+    page: str | None = None,
+    regions: dict[str, Any] | None = None,
+) -> list[str]:
     """What the loader says of the sample with this file in it; if nothing, what the JSON Schema says,
     and the notes about access. The sample also gets the new regions of `page`.
     """
@@ -334,6 +340,8 @@ def problems(folder: Path, file: str, content: str, page: str | None = None) -> 
         signed = merged(plain(ROOT / "regions/gslb.yaml"), secret)
         (folder / "regions/gslb.yaml").write_text(json.dumps(signed, default=str))
     (folder / "regions" / file).write_text(content)
+    for name, region in (regions or {}).items():
+        (folder / "regions" / name).write_text(json.dumps(region))
     for block in YAML_BLOCKS:
         other = folder / named_file(block)
         is_new_region = other.parent.name == "regions" and not other.exists()
@@ -360,9 +368,27 @@ def problems(folder: Path, file: str, content: str, page: str | None = None) -> 
     return [*schema_errors(folder / "regions" / file), *gaps]
 
 
+def as_site(folder: Path, part: dict[str, Any]) -> list[str]:
+    """The problems of a service and its `balancer`, in regions without routes, as after `gslb init`."""
+    secret = {"secrets": {"cookie": {"file": "new.key"}}}
+    main = merged(plain(ROOT / "regions/gslb.yaml"), secret) | {"services": part["services"]}
+    main = merged(main, {"zones": {"example.com": {"records": []}}})
+    main["services"][SAMPLE_SERVICE]["regions"] = []
+    regions = {}
+    for name in ("eu-west", "us-east", "ap-south"):
+        region = merged(
+            plain(ROOT / f"regions/{name}.yaml"), {"balancer": part.get("balancer", {})}
+        )
+        regions[f"{name}.yaml"] = merged(region, {"balancer": {"routes": []}})
+        main["services"][SAMPLE_SERVICE]["regions"].append(name)
+    return problems(folder, "gslb.yaml", json.dumps(main), regions=regions)
+
+
 def as_part(folder: Path, text: str) -> list[str]:
     """The problems of a part where it fits best: none if it fits anywhere."""
     part = YAML(typ="safe", pure=True).load(text)
+    if "http" in part.get("services", {}).get(SAMPLE_SERVICE, ()):
+        return as_site(folder, part)
     best = None
 
     def unknown_keys(home: tuple[str, tuple[str, ...]]) -> int:

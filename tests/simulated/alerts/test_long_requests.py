@@ -81,7 +81,8 @@ def test_the_guides_route_keeps_abandoned_long_polls_from_counting_as_errors(
     new_cluster, has_route
 ):
     guide = (ROOT / "docs/howto/grpc.md").read_text().split("```yaml\n")[1].split("```")[0]
-    routes = [route for route in parse(guide)["balancer"]["routes"] if route["pool"] == "web"]
+    [service] = parse(guide)["services"].values()
+    routes = [route for route in service["http"]["routes"] if route["pool"] == "web"]
     cluster = new_cluster(servers_per_region=1)
     locate_crowds(cluster)
     cluster.file("gslb.yaml").set("services", {NEAREST: {"regions": cluster.topology.regions}})

@@ -325,7 +325,9 @@ def test_requests_beyond_the_capacity_wait_or_are_refused(cluster):
 def test_the_path_chooses_the_pool(cluster):
     file = cluster.file("dublin.yaml")
     file.update("balancer/pools", api={"servers": [file.remove(f"{POOL}/servers/1")]})
-    serve(cluster, example("Routes by URL pattern"), at="balancer")
+    service = {"regions": ["dublin"], **parse(example("Routes by URL pattern"))}
+    cluster.file("gslb.yaml").set("services", {NEAREST: service})
+    start_without_edge(cluster)
     assert cluster.get("dublin", "/api/users").body.decode() == TWO
     assert in_use(cluster) == {ONE}
 
