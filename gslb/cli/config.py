@@ -11,11 +11,11 @@ from gslb.cli.cluster import active_config, node_urls, texts_of
 from gslb.cli.layout import echo, verbatim
 from gslb.cli.options import node_options
 from gslb.common.logs import escape_control
-from gslb.config.files.documents import complete_documents
 from gslb.config.files.texts import MAIN_FILE, ConfigTexts
-from gslb.config.yaml_tree import ForeignLine, YamlMapping
 from gslb.errors import UnknownName
-from gslb.tools.yaml_values import flow
+lazy from gslb.config.files.documents import complete_documents
+lazy from gslb.config.yaml_tree import ForeignLine, YamlMapping
+lazy from gslb.tools.yaml_values import flow
 
 
 @dataclass(frozen=True, slots=True)

@@ -89,7 +89,7 @@ class Site:
         main.update("edge", workers=1)
         self.region = ConfigFile(self.cluster / "config/frankfurt.yaml")
         self.region.update("balancer", workers=1)
-        self.region.update("balancer/pools/web/health", timeout="5s")
+        main.update("balancer/pools/web/health", timeout="5s")
 
     def _start_nginx(self, name, servers):
         folder = self.network.folder / name
@@ -197,7 +197,7 @@ def site(tmp_path):
 
 
 def test_no_request_fails_on_the_way_in_or_back(site):
-    site.region.set("balancer/listen", BESIDE)
+    site.region.update("balancer", listen=BESIDE)
     site.install()
     site.follow(TRY)
 
@@ -212,11 +212,11 @@ def test_no_request_fails_on_the_way_in_or_back(site):
             assert (site.responder(), responder_of(with_gslb)) == ("nginx", "gslb")
 
         site.follow(SWITCH)
-        site.region.set("balancer/listen", BOTH)
+        site.region.update("balancer", listen=BOTH)
         site.follow(TAKE_PORTS)
         assert site.responder() == "gslb"
 
-        site.region.set("balancer/listen", BESIDE)
+        site.region.update("balancer", listen=BESIDE)
         site.follow(RETURN_PORTS)
         assert site.responder() == "nginx"
 

@@ -22,6 +22,7 @@ _LOCAL = {"nodes", "limits_redis", "servers", "discover", "scaling"}
 _SETS = {"allow", "deny", "trusted_proxies"}
 # The entries of these mappings are independent. Of any other, a part may be invalid or harmful.
 _SPLIT = {"limits", "error_pages", "timeouts", "response_headers", "set", "add"}
+_WILDCARDS = "0.0.0.0:", "[::]:"
 
 
 @dataclass(slots=True)
@@ -107,9 +108,6 @@ class CommonSettings:
 
     def leave_out_routes(self) -> None:
         self._leave_out(self.copied, "routes")
-
-
-_WILDCARDS = "0.0.0.0:", "[::]:"
 
 
 def is_portable(listeners: Sequence[Mapping[str, Any]]) -> bool:

@@ -50,7 +50,7 @@ def _cluster_file(
     admin = _admin_listen(addresses[0])
     return [
         "# yaml-language-server: $schema=../schema/cluster.json",
-        "# Settings for all nodes. Each other file here is a region. After a change: gslb apply config",
+        "# Settings for all nodes. Each region has its own file here. After a change: gslb apply config",
         f"cluster: {flow(layout.domain[:NAME_MAX].rstrip('.-'))}",
         "",
         "edge:",

@@ -139,7 +139,7 @@ class Cluster:
         for name, address in self.regions.items():
             tls = {"certificates": [self.certificate.pair]}
             listener = {"address": f"{address}:443", "tls": tls, "http2": True}
-            ConfigFile(folder / f"{name}.yaml").set("balancer/listen", [listener])
+            ConfigFile(folder / f"{name}.yaml").update("balancer", listen=[listener])
 
         role = ["region", "--node-id", "host-1"] if region_of_node(node) else ["edge"]
         command = ["setpriv", f"--regid={REAL[node]}", "--clear-groups", GSLB, *role]

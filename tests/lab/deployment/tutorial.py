@@ -101,7 +101,7 @@ class Reader:
         if not deployment.is_small:  # otherwise the default depends on the cores of this machine
             self._edit("gslb.yaml", "\nedge:\n", "\nedge:\n  workers: 2\n")
             for site in regions:
-                self._edit(f"{site.name}.yaml", "\nbalancer:\n", "\nbalancer:\n  workers: 2\n")
+                self._edit(f"{site.name}.yaml", "\n  pools:", "\n  workers: 2\n  pools:")
 
     def _type(self, step: Step) -> None:
         if step.command.startswith("gslb init"):
