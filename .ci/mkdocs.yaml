@@ -45,6 +45,7 @@ nav:
       - How gslb works: concepts/overview.md
       - HTTPS in two regions: tutorials/tutorial.md
       - A site's routes: howto/site-routes.md
+      - Writing each setting once: howto/shared-settings.md
       - When users move: concepts/failover.md
       - Drain and override: howto/draining.md
       - Run drills: howto/drills.md

@@ -72,9 +72,17 @@ def start(small, localize):
     with contextlib.ExitStack() as stack:
 
         def start_recipe(heading, *nodes):
-            settings = parse(localize(block(PAGE, heading, "yaml")))["balancer"]
+            recipe = parse(localize(block(PAGE, heading, "yaml")))
+            settings = recipe["balancer"]
+            if "pools" not in settings:  # it is for gslb.yaml
+                small.file("gslb.yaml").add("balancer", settings)
+                settings = parse(
+                    localize("pools: {web: {servers: [{host: 10.0.1.1, port: 8000}]}}")
+                )
             settings["pools"]["web"]["servers"][0]["id"] = "web-1"
             small.file("eu-west.yaml").update("balancer", workers=0, **settings)
+            if "services" in recipe:
+                small.serve_only(recipe["services"], "eu-west")
             key = small.config / "cookie.key"
             key.touch(mode=0o600)
             key.write_text("0123456789abcdef" * 4)

@@ -201,7 +201,8 @@ class _Walk:
         if is_self_report:
             summary = f"{self._region} responds with its self-report, whatever the routes say."
             return replace(found, result="self_report", summary=summary, guards=guards)
-        guards += self._lists(self._table.access, self._balancer_place, "balancer")
+        for rule, written in self._lines.access_rules(self._region, self._table.access):
+            guards += self._lists(rule, written, "balancer")
         found = replace(found, guards=guards)
         return self._tcp(found, listener) if listener.pool else self._routed(found, listener, plan)
 

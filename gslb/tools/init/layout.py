@@ -120,7 +120,6 @@ class ClusterLayout:
         domain: The zone that is delegated to the edges, which is also the first service.
         edges: The addresses of each edge, by name.
         regions: The regions, by name.
-        access: The networks in `allow` and `deny` for new regions, by key.
         health_path: The path that health checks request.
         max_connections: That of each server, or None for no limit.
         spillover: That of the services.
@@ -132,7 +131,6 @@ class ClusterLayout:
     domain: str
     edges: dict[str, tuple[str, ...]] = field(default_factory=dict)
     regions: dict[str, NewRegion] = field(default_factory=dict)
-    access: dict[str, tuple[str, ...]] = field(default_factory=dict)
     health_path: str = "/"
     max_connections: int | None = None
     spillover: Spillover = Spillover.OUTAGE

@@ -21,7 +21,7 @@ MISTAKES = [
         "cluster: test",
         "§clutser: x\ncluster: test",
         "unknown key 'clutser'",
-        "did you mean 'cluster'? known: acme, admin, alerts, cluster",
+        "did you mean 'cluster'? known: acme, admin, alerts, balancer, cluster",
     ),
     (G, "cluster: test\n", "", "'cluster' is missing", "the cluster's name", 1),
     (G, "cluster: test", "§cluster: 2024", "2024 is not text", "put it in quotes"),
