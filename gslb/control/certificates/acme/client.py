@@ -39,6 +39,7 @@ TIMEOUT_S = 20
 RESPONSE_MAX_BYTES = 256 << 10
 NONCE_TRIES_MAX = 15  # the library makes two requests in each
 DETAIL_MAX = 200  # characters of the CA's explanation
+BRIEF_LIMIT_MAX_S = 600  # a limit on accounts that lasts longer counts as a refusal
 KEY_COMPROMISE = 1  # the reason for a revocation (RFC 5280 §5.3.1)
 # What the library raises for a response that doesn't have the expected form.
 _MALFORMED = (
@@ -350,7 +351,7 @@ class AcmeClient:
     def _explained(
         self, *, affects_all: bool = False, refusal: type[OrderError] = OrderError
     ) -> Iterator[None]:
-        """Convert the exceptions of the library to OrderError; to `refusal` for a status 4xx."""
+        """Convert the exceptions of the library to OrderError; to `refusal` if the CA objects."""
         network = self._network
         network.status = 0
         network.retry_after_s = 0.0
@@ -377,12 +378,15 @@ class AcmeClient:
             is_down = network.status >= HTTPStatus.INTERNAL_SERVER_ERROR
             # That of a successful poll is no limit, even if the order in it is invalid.
             retry_after_s = network.retry_after_s if has_failed else 0.0
-            is_limited = network.status == HTTPStatus.TOO_MANY_REQUESTS and retry_after_s > 0
-            raise (refusal if has_failed and not is_down else OrderError)(
+            is_limited = network.status == HTTPStatus.TOO_MANY_REQUESTS
+            # The CA explains its own limits (RFC 8555 §6.6). Any other 429 is from a busy proxy.
+            is_down |= is_limited and not isinstance(error, messages.Error)
+            is_brief = is_limited and retry_after_s <= BRIEF_LIMIT_MAX_S
+            raise (refusal if has_failed and not is_down and not is_brief else OrderError)(
                 f"{self._host} {text}",
                 retry_after_s,
                 affects_all=affects_all or is_down,
-                is_temporary=is_down or is_limited,
+                is_temporary=is_down or (is_limited and retry_after_s > 0),
             ) from error
 
 

@@ -23,11 +23,13 @@ class Handler(StubHandler):
         body = self.read_body()
         self.server.requests.append((self.path, body))
         status, document = self.server.responses.get(self.path.split("/")[1], (200, {}))
-        data = b"" if self.command == "HEAD" else json.dumps(document).encode()
+        data = document if isinstance(document, bytes) else json.dumps(document).encode()
+        data = b"" if self.command == "HEAD" else data
         location = f"http://127.0.0.1:{self.server.server_port}/order"
-        self.reply(
-            status, data, {"Replay-Nonce": "AAAA", "Retry-After": "7200", "Location": location}
-        )
+        headers = {"Replay-Nonce": "AAAA", "Location": location}
+        if retry_after := getattr(self.server, "retry_after", "7200"):
+            headers["Retry-After"] = retry_after
+        self.reply(status, data, headers)
 
     do_GET = do_HEAD = do_POST = respond  # noqa: N815 - the names of http.server
 
@@ -40,7 +42,7 @@ def connect(port):
 @pytest.fixture
 def stub():
     with http_stub(Handler, free_port(), requests=[]) as server:
-        names = "newNonce", "newOrder", "renewalInfo"
+        names = "newNonce", "newAccount", "newOrder", "renewalInfo"
         directory = {name: f"http://127.0.0.1:{server.server_port}/{name}" for name in names}
         server.responses = {"directory": (200, directory)}
         yield server
@@ -127,6 +129,39 @@ def test_an_answer_without_a_response_is_repeated_only_if_it_was_lost(stub, stat
     order.set("pending", status)
     order.advance(3)
     assert order.count("/challenge") == answers
+
+
+BUSY_PROXY = 429, b"<html>Too Many Requests</html>"
+RATE_LIMITED = 429, {"type": "urn:ietf:params:acme:error:rateLimited"}
+
+
+@pytest.mark.parametrize(
+    ("response", "retry_after", "is_refusal"),
+    [
+        (BUSY_PROXY, "", False),
+        (RATE_LIMITED, "", False),
+        (RATE_LIMITED, "30", False),
+        (RATE_LIMITED, "7200", True),
+        ((403, {"type": "urn:ietf:params:acme:error:unauthorized"}), "", True),
+    ],
+    ids=["busy proxy", "limit without an end", "brief limit", "long limit", "unauthorized"],
+)
+def test_a_brief_429_is_no_refusal_of_the_account(stub, response, retry_after, is_refusal):
+    stub.responses["newAccount"] = response
+    stub.retry_after = retry_after
+    with pytest.raises(OrderError, match=r"429|rateLimited|unauthorized") as caught:
+        connect(stub.server_port).register()
+    assert isinstance(caught.value, AccountRefused) == is_refusal
+    assert caught.value.retry_after_s == float(retry_after or 0)
+
+
+def test_an_order_goes_on_after_a_429_without_retry_after_from_a_proxy(stub):
+    order = ScriptedOrder(stub)
+    stub.responses["challenge"] = BUSY_PROXY
+    stub.retry_after = ""
+    with pytest.raises(OrderError, match="status 429") as caught:
+        order.advance()
+    assert caught.value.is_temporary
 
 
 def test_the_retry_after_of_a_poll_doesnt_postpone_the_order_after_an_invalid_one(stub):
