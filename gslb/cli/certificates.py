@@ -95,7 +95,10 @@ def _validity(certificate: AutomaticCertificate, leak: LeakedCertificate | None)
         return "[yellow]missing[/]"
     if certificate.expires_in_s <= 0:
         return "[red]expired[/]"
-    return f"[green]valid[/] for {rough_duration(certificate.expires_in_s)}"
+    left = rough_duration(certificate.expires_in_s)
+    if certificate.is_overdue:
+        return f"[yellow]overdue[/], valid for {left}"
+    return f"[green]valid[/] for {left}"
 
 
 def _next_step(certificate: AutomaticCertificate, order: PendingOrder | None) -> str:

@@ -6,12 +6,14 @@ describes what to send and evaluates the reply, without any I/O; `probing/runner
 probes.
 """
 
+import math
 from dataclasses import dataclass, field
 from typing import Annotated, Any, ClassVar, Protocol, Self, runtime_checkable
 
 from annotated_types import Ge, Le
 
 from gslb.common.plugins import Registry, require_methods
+from gslb.common.text import counted
 from gslb.health.load_report import LoadReport
 from gslb.model.keys import IN_FILES, Internal, doc
 from gslb.model.types import Count, FilePath, ShortTime, Target, Url
@@ -71,6 +73,13 @@ class PeerCertificate:
 
     label: str
     expires_in_s: float
+    lifetime_s: float = math.inf
+
+    @property
+    def validity(self) -> str:
+        """How long it is still valid. This changes only daily, because nodes share the reason."""
+        days = int(self.expires_in_s // DAY_S)
+        return f"its certificate is valid for {counted(days, 'day') if days else 'less than a day'}"
 
 
 @dataclass(frozen=True, slots=True)

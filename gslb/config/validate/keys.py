@@ -23,10 +23,10 @@ from gslb.config.schema.region import RegionFile
 from gslb.config.validate.zones import path_of
 from gslb.errors import ConfigError, TlsError
 from gslb.http.tls.contexts import set_ciphers
-from gslb.http.tls.material import CertificateInfo
+from gslb.http.tls.material import CertificateInfo, CertifiedKey, Purpose
 from gslb.model import KeyPair, Listener, ListenTls, ServerTls
 from gslb.model.redis_url import parse_redis_url
-lazy from gslb.http.tls.certificates import expired
+lazy from gslb.http.tls.certificates import expired, unsuitable
 lazy from gslb.http.tls.loader import read_authorities, read_pair
 
 _MISSING_CERTIFICATE_REMEDY = "its clients use HTTPS: add one with this name"
@@ -79,7 +79,9 @@ def check_keys(
         _check_listeners(
             source.document, ("balancer", "listen"), listen, checks, hosts, https_hosts
         )
-        _check_redis(source.document, ("balancer", "limits_redis"), region.balancer.limits_redis)
+        _check_redis(
+            source.document, ("balancer", "limits_redis"), region.balancer.limits_redis, checks
+        )
         for name, pool in region.balancer.pools.items():
             _check_pool(source.document, ("balancer", "pools", name), pool, checks)
     if main.model is None:
@@ -117,11 +119,11 @@ def _check_cluster(document: Document, cluster: ClusterFile, checks: KeyChecks) 
     for name, receiver in cluster.alerts.receivers.items():
         _check_authorities(document, ("alerts", "receivers", name), receiver.ca)
     for url in cluster.state.redis:
-        _check_redis(document, ("state", "redis"), url)
-    _check_redis(document, ("state", "sessions_redis"), cluster.state.sessions_redis)
+        _check_redis(document, ("state", "redis"), url, checks)
+    _check_redis(document, ("state", "sessions_redis"), cluster.state.sessions_redis, checks)
 
 
-def _check_redis(document: Document, path: KeyPath, url: str | None) -> None:
+def _check_redis(document: Document, path: KeyPath, url: str | None, checks: KeyChecks) -> None:
     """Check the files in a Redis URL, if this host has them. A node starts without Redis."""
     tls = parse_redis_url(url).tls if url else None
     if tls is None:
@@ -129,7 +131,9 @@ def _check_redis(document: Document, path: KeyPath, url: str | None) -> None:
     try:
         key = tls.key or tls.certificate
         if tls.certificate and key and os.access(key, os.R_OK):
-            read_pair(KeyPair(tls.certificate, key))
+            material = read_pair(KeyPair(tls.certificate, key))
+            if checks.now is not None:
+                _check_purpose(document, path, tls.certificate, material, Purpose.CLIENT)
         error = read_authorities(tls.ca).defect if tls.ca and os.access(tls.ca, os.R_OK) else None
     except TlsError as refusal:
         error = refusal
@@ -216,7 +220,7 @@ def _check_listener(
 ) -> tuple[str, ...] | None:
     """Check a listener's TLS. Return the names in its certificates, or None if one is unusable."""
     certificates = [
-        _check_pair(document, (*path, "certificates", index), pair, checks)
+        _check_pair(document, (*path, "certificates", index), pair, Purpose.SERVER, checks)
         for index, pair in enumerate(tls.pairs)
     ]
     try:
@@ -243,7 +247,7 @@ def _check_server_tls(
     if tls is None:
         return
     if tls.pair is not None:
-        _check_pair(document, path, tls.pair, checks)
+        _check_pair(document, path, tls.pair, Purpose.CLIENT, checks)
     _check_authorities(document, path, tls.ca)
 
 
@@ -259,14 +263,23 @@ def _check_authorities(document: Document, path: KeyPath, ca: str | None, key: s
 
 
 def _check_pair(
-    document: Document, path: KeyPath, pair: KeyPair, checks: KeyChecks
+    document: Document, path: KeyPath, pair: KeyPair, purpose: Purpose, checks: KeyChecks
 ) -> CertificateInfo | None:
     try:
-        info = read_pair(pair).facts
+        material = read_pair(pair)
     except TlsError as error:
         document.add_at((*path, error.part), str(error), error.remedy)
         return None
-    expiry = expired(info, checks.now) if checks.now is not None else None
-    if expiry is not None:
-        document.add_at((*path, expiry.part), f"{pair.certificate} {expiry}", expiry.remedy)
-    return info
+    if checks.now is not None:
+        if expiry := expired(material.facts, checks.now):
+            document.add_at((*path, expiry.part), f"{pair.certificate} {expiry}", expiry.remedy)
+        _check_purpose(document, (*path, "certificate"), pair.certificate, material, purpose)
+    return material.facts
+
+
+def _check_purpose(
+    document: Document, path: KeyPath, file: str, material: CertifiedKey, purpose: Purpose
+) -> None:
+    """Only commands check this. A node reports it as it does the expiry: while the file is in use."""
+    if error := unsuitable(material, [purpose]):
+        document.tolerate(path, f"{file} {error}", error.remedy)

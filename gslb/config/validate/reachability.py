@@ -27,6 +27,7 @@ from gslb.errors import TlsError
 from gslb.health.check import CheckRule, Handshake
 from gslb.http.client_address import parse_address
 from gslb.http.tls.contexts import certificates_by_name, verification_error
+from gslb.http.tls.material import Purpose
 from gslb.model import UNIX, Listener, ListenTls, Service, host_of
 from gslb.model.units import host_port, port_of
 lazy from gslb.http.tls.loader import read_authorities, read_pair
@@ -197,6 +198,8 @@ def _certificate_conflict(
         # Which one of an RSA and an ECDSA certificate a node gets depends on its OpenSSL.
         error = None
         for material in presented if by_nodes else ():
+            if Purpose.SERVER in material.excluded:  # keys.py reports that
+                continue
             error = error or verification_error(
                 material, read_authorities(ca).pem if ca else None, name
             )

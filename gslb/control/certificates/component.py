@@ -3,9 +3,9 @@
 Workers never read these files. Control loads them, and sends the keys to the workers.
 
 A file that is provably broken never replaces a working one: it is unreadable, or worse than the
-previous one (http/tls/renewal.py), or it lacks a name that clients use. The previous one then stays
-in use until it expires, and the log, an alert and `/status` show the error. The next control process
-inherits it, also across a restart in place.
+previous one (http/tls/renewal.py), or it lacks a name that clients use, or the key usage that its
+listener or pool needs. The previous one then stays in use until it expires, and the log, an alert and
+`/status` show the error. The next control process inherits it, also across a restart in place.
 
 A listener's `client_ca` grants access, so once it has a certificate block in any state, only its
 readable CAs count, even if there are none.
@@ -23,27 +23,31 @@ from pathlib import Path
 from gslb.common.events import emit
 from gslb.common.file_stamp import FileStamp, file_stamp
 from gslb.config.compile.certificate_names import automatic_regions
-from gslb.control.certificates.changes import covered, https_hosts
+from gslb.control.certificates.changes import covered, https_hosts, key_pairs
 from gslb.control.certificates.models import CertificateFile, CertificatesStatus
 from gslb.control.certificates.outbound import OutboundWatcher
-from gslb.control.certificates.problems import DAY_S, CertificateUse, expiring_certificates
+from gslb.control.certificates.problems import (
+    CertificateUse,
+    describe_expiry,
+    expires_soon,
+    expiring_certificates,
+)
 from gslb.control.health.probes import Probes
 from gslb.control.plans.component import Plans
 from gslb.errors import TlsError
 from gslb.health.probing.runner import name_of as target_name
-from gslb.http.tls.material import CertificateInfo, CertifiedKey, TlsSecrets
+from gslb.http.tls.material import CertificateInfo, CertifiedKey, Purpose, TlsSecrets
 from gslb.http.tls.pem import NoUsableBlock
 from gslb.model import KeyPair, Plan
 from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
-lazy from gslb.http.tls.certificates import parse_pair
+lazy from gslb.http.tls.certificates import parse_pair, unsuitable
 lazy from gslb.http.tls.loader import read_authorities, read_pair
 lazy from gslb.http.tls.renewal import RenewalCheck
 
 CHECK_INTERVAL_S = 2.0
 # A refused certificate may become usable without a change: by the time, or by its permissions.
 RETRY_INTERVAL_S = 10.0
-EXPIRES_SOON_S = 14 * DAY_S
 NAMES_SHOWN_MAX = 5
 
 # The contents in use by the paths of their files: a chain, its key and the passphrase, or CAs.
@@ -88,7 +92,9 @@ class CertificateWatcher(Component):
 
         # The listeners and pools that use each key pair.
         self._users: dict[KeyPair, list[str]] = {}
-        # The host names that clients use.
+        self._purposes: dict[KeyPair, set[Purpose]] = {}
+        self._of_listeners: dict[KeyPair, bool] = {}  # see `key_pairs`
+        # The host names and addresses that clients use.
         self._hosts: frozenset[str] = frozenset()
         self._ca_paths: set[str] = set()
         self._client_ca_paths: set[str] = set()
@@ -99,8 +105,6 @@ class CertificateWatcher(Component):
         # The files whose contents aren't in use. They are tried again, even without a change.
         self._refused: set[KeyPair | str] = set()
         self._retry_at = 0.0
-        # The last certificate with a path to a known CA, if the one in use has none.
-        self._last_trusted: dict[KeyPair | str, CertifiedKey] = {}
 
     async def run(self) -> None:
         while True:
@@ -114,7 +118,8 @@ class CertificateWatcher(Component):
     def configure(self, plan: Plan) -> None:
         """Load the files that the Plan names."""
         self._hosts = https_hosts(plan)
-        # Automatic certificates may last only days, and have their own thresholds. Those of download mirrors
+        self._of_listeners = key_pairs(plan.listeners)
+        # Automatic certificates are reported by the nodes that have them. Those of download mirrors
         # are not ours to renew, and their checks fail once they have expired.
         config = self._plans.config
         self._unreported_regions = config.mirrors.union(automatic_regions(config))
@@ -129,7 +134,6 @@ class CertificateWatcher(Component):
         }
         self.errors = {key: error for key, error in self.errors.items() if key in wanted}
         self._refused &= wanted
-        self._last_trusted = {key: old for key, old in self._last_trusted.items() if key in wanted}
         self._retry_at = 0.0
 
         # The previous keys stay until the next check. Workers need them until they have the Plan,
@@ -156,10 +160,12 @@ class CertificateWatcher(Component):
                 authorities.append(tls.client_ca)
                 self._client_ca_paths.add(tls.client_ca)
 
+        self._purposes = {pair: {Purpose.SERVER} for pair in users}
         pools = plan.balancer.pools if plan.balancer is not None else {}
         for pool in pools.values():
             for pair in {one.pair for one in pool.configured_tls if one.pair is not None}:
                 users.setdefault(pair, []).append(f"pool {pool.name}")
+                self._purposes.setdefault(pair, set()).add(Purpose.CLIENT)
             authorities += [one.ca for one in pool.configured_tls]
 
         self._users = users
@@ -237,31 +243,34 @@ class CertificateWatcher(Component):
         """Return the certificate in the files of `pair`, and its defect if it is used despite one.
 
         Raises:
-            TlsError: They are invalid, or worse for HTTPS clients than `old`.
+            TlsError: They are invalid, or worse for their users than `old`.
         """
         new = read_pair(pair)
         if old is None:
             return new, None
-        if error := check.error(old, new) or self._lost_names(pairs, pair, new):
+        error = check.lost_purpose(old, new, self._purposes[pair])
+        if error := error or check.error(old, new) or self._lost_names(pairs, pair, new):
             error = TlsError(f"{pair.certificate} {error}", error.remedy)
             if check.is_valid(old):
                 raise error
-        trusted = self._last_trusted.pop(pair, old)
-        if error is None and check.loses_trust(trusted, new):
-            self._last_trusted[pair] = trusted
-            remedy = "use the full chain, or add its CA to probe.ca if clients trust it"
-            error = TlsError(f"{pair.certificate} has no path to a known CA", remedy)
+        # A move to a private CA looks like this, too, so it is no problem.
+        if error is None and Purpose.SERVER in self._purposes[pair] and check.loses_trust(old, new):
+            text = (
+                f"{pair.certificate} is reloaded, and has no path to a CA that this node knows: "
+                "if clients don't trust its issuer, use the full chain"
+            )
+            emit(log, "certificate", pair.certificate, "unverified", text)
         return new, error
 
     def _lost_names(
         self, pairs: Mapping[KeyPair, CertifiedKey], pair: KeyPair, new: CertifiedKey
     ) -> TlsError | None:
         """A certificate may drop a name only if clients don't use it, or another one covers it."""
-        old = pairs[pair]
-        if set(old.facts.names) <= set(new.facts.names):
+        if pair not in self._of_listeners or set(pairs[pair].facts.names) <= set(new.facts.names):
             return None
-        others = [key.facts for other, key in pairs.items() if other != pair]
-        lost = covered(self._hosts, [old.facts]) - covered(self._hosts, [new.facts, *others])
+        infos = {other: key.facts for other, key in pairs.items()}
+        served = partial(covered, self._hosts, self._of_listeners)
+        lost = served(infos) - served(infos | {pair: new.facts})
         if not lost:
             return None
         names = ", ".join(sorted(lost)[:NAMES_SHOWN_MAX])
@@ -294,8 +303,7 @@ class CertificateWatcher(Component):
     ) -> None:
         """Update `loaded[key]` if `files` have changed, or with `retry` if they had a problem."""
         stamp = tuple(file_stamp(path) for path in files)
-        is_open = key in self._refused or key in self._last_trusted
-        if self._file_stamps.get(key) == stamp and not (retry and is_open):
+        if self._file_stamps.get(key) == stamp and not (retry and key in self._refused):
             return
         self._file_stamps[key] = stamp
 
@@ -313,9 +321,7 @@ class CertificateWatcher(Component):
         self._refused.discard(key)
         if defect is not None:
             outcome = "it is in use, because the previous one has expired"
-            if key in self._last_trusted:
-                outcome = "it is in use, although the previous one had such a path"
-            elif isinstance(key, str):
+            if isinstance(key, str):
                 outcome = "only its readable certificates are trusted"
             self._report(key, defect, outcome)
         # The first load of a file isn't an event. A recovery or a change of its contents is.
@@ -339,21 +345,39 @@ class CertificateWatcher(Component):
                 for user in users:
                     yield user, _metric_name(pair, key), key.facts
 
+    def _unsuitable(self, pair: KeyPair) -> str:
+        """Return why the certificate in use isn't for its listener or pool; "" if it is."""
+        return _misuse(pair, self.keys.pairs.get(pair), self._purposes[pair])
+
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
-        for error in dict.fromkeys((*self.errors.values(), *self._outbound.errors)):
+        refused = [error for key, error in self.errors.items() if key in self._refused]
+        for error in dict.fromkeys((*refused, *self._outbound.errors)):
             headline = f"{self._node} can't use new certificate files"
             yield Problem("certificate_renewal", Subject(node=self._node), headline, (error,))
 
+        defects = [error for key, error in self.errors.items() if key not in self._refused]
+        defects += map(self._unsuitable, self._users)
+        defects += (
+            _misuse(one.pair, one.material, {Purpose.CLIENT}) for one in self._outbound.files
+        )
+        if details := tuple(dict.fromkeys(filter(None, defects)))[:NAMES_SHOWN_MAX]:
+            subject = Subject(node=self._node, aspect="files")
+            headline = f"{self._node} uses faulty certificate files"
+            yield Problem("certificate_renewal", subject, headline, details)
+
         now = time.time()
         uses = [
-            CertificateUse(user, info.expires - now, info.label)
+            CertificateUse(user, info.expires - now, info.lifetime_s, info.label)
             for user, _, info in self._certificate_uses()
         ]
         for probes in self._probes:
-            for target, left_s, label in probes.certificates():
+            for target, seen in probes.certificates():
                 parts = target if isinstance(target, tuple) else (target,)
                 if self._unreported_regions.isdisjoint(parts):
-                    uses.append(CertificateUse(target_name(target), left_s, label))
+                    name = target_name(target)
+                    uses.append(
+                        CertificateUse(name, seen.expires_in_s, seen.lifetime_s, seen.label)
+                    )
         yield from expiring_certificates(uses, snapshot.rules.certificate_renewal.days)
 
     def gauge(self, put: Callable[..., None]) -> None:
@@ -376,10 +400,12 @@ class CertificateWatcher(Component):
         return CertificatesStatus(files)
 
     def _describe_pair(self, pair: KeyPair, now: float) -> CertificateFile:
-        problem = self.errors.get(pair, "")
-        key = self.keys.pairs.get(pair)
-        if key is not None and not problem and key.facts.expires - now < EXPIRES_SOON_S:
-            problem = f"{_describe_expiry(key.facts.expires - now)}: renew it"
+        problem = self.errors.get(pair) or self._unsuitable(pair)
+        if not problem and (key := self.keys.pairs.get(pair)):
+            left_s = key.facts.expires - now
+            days = self._plans.config.alerts.rules.certificate_renewal.days
+            if expires_soon(left_s, key.facts.lifetime_s, days):
+                problem = f"{describe_expiry(left_s)}: renew it"
         return CertificateFile(certificate=pair.certificate, problem=problem)
 
 
@@ -414,5 +440,8 @@ def _metric_name(pair: KeyPair, key: CertifiedKey) -> str:
     return key.facts.names[0] if key.facts.names else Path(pair.certificate).name
 
 
-def _describe_expiry(left_s: float) -> str:
-    return f"expires in {int(left_s // DAY_S)} days" if left_s > 0 else "has expired"
+def _misuse(pair: KeyPair | None, key: CertifiedKey | None, purposes: set[Purpose]) -> str:
+    """Return why a loaded certificate isn't for these purposes; "" if it is."""
+    if pair is None or key is None or not (error := unsuitable(key, purposes)):
+        return ""
+    return f"{pair.certificate} {error} ({error.remedy})"

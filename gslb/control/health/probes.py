@@ -40,5 +40,6 @@ class Probes(ProbeRunner, Component):
         for key, ok, count in self.result_counts():
             result = "ok" if ok else "failed"
             put("gslb_health_checks_total", count, target=name_of(key), result=result)
-        for key, left_s, _ in self.certificates():
+        for key, certificate in self.certificates():
+            left_s = certificate.expires_in_s
             put("gslb_checked_certificate_expiry_seconds", left_s, target=name_of(key))

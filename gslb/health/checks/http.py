@@ -13,7 +13,6 @@ from gslb.common.text import quoted
 from gslb.health.check import (
     BODY_MAX_BYTES,
     CHECKS,
-    DAY_S,
     ProbeReply,
     ProbeRequest,
     Result,
@@ -129,12 +128,9 @@ class HttpCheck:
             result = Result(True, f"status {reply.status}, a redirect to HTTPS", HTTPS_REDIRECT)
         if reply.certificate is None:
             return result
-        days = reply.certificate.expires_in_s / DAY_S
-        if days < 0:
+        if reply.certificate.expires_in_s < 0:
             return Result(False, "its certificate has expired")
-        return replace(
-            result, reason=f"{result.reason}, its certificate is valid for {int(days)} days"
-        )
+        return replace(result, reason=f"{result.reason}, {reply.certificate.validity}")
 
     def _is_https_redirect(self, reply: ProbeReply) -> bool:
         """Whether it redirects to this check's URL with HTTPS. Without `host`, any host counts."""

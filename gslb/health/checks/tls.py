@@ -3,7 +3,7 @@
 import re
 from dataclasses import dataclass
 
-from gslb.health.check import CHECKS, DAY_S, Handshake, ProbeAction, ProbeReply, Result
+from gslb.health.check import CHECKS, Handshake, ProbeAction, ProbeReply, Result
 
 _HOST = re.compile(r"[A-Za-z0-9._-]{0,253}").fullmatch
 
@@ -31,7 +31,6 @@ class TlsCheck:
         """Check the expiry. With an untrusted certificate, the handshake has already failed."""
         if reply.certificate is None:  # with `verify: false`
             return Result(True, "the handshake succeeded; its certificate is not verified")
-        days = reply.certificate.expires_in_s / DAY_S
-        if days < 0:
+        if reply.certificate.expires_in_s < 0:
             return Result(False, "its certificate has expired")
-        return Result(True, f"its certificate is valid for {int(days)} days")
+        return Result(True, reply.certificate.validity)

@@ -32,6 +32,7 @@ from gslb.health.check import (
 )
 from gslb.http import probe_token
 from gslb.http.chunked import ChunkedBody
+from gslb.http.client_address import parse_address
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
 from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import UNTIL_CLOSE, bad_response, parse_response
@@ -307,7 +308,7 @@ def peer_certificate(transport: asyncio.BaseTransport) -> PeerCertificate | None
     if not certificate:
         return None
 
-    # List the names in the same order as http/tls/certificates.py does, so that the labels match.
+    # List and spell the names as http/tls/certificates.py does, so that the labels match.
     names = sorted(certificate.get("subjectAltName", ()), key=lambda entry: entry[0] != "DNS")
     common_names = [
         value
@@ -317,8 +318,9 @@ def peer_certificate(transport: asyncio.BaseTransport) -> PeerCertificate | None
     ]
 
     expires = ssl.cert_time_to_seconds(certificate["notAfter"])
-    label = CertificateInfo(tuple([name for _, name in names] or common_names), 0.0, expires).label
-    return PeerCertificate(label, expires - time.time())
+    first = tuple([str(parse_address(name) or name) for _, name in names[:1]] or common_names)
+    info = CertificateInfo(first, ssl.cert_time_to_seconds(certificate["notBefore"]), expires)
+    return PeerCertificate(info.label, expires - time.time(), info.lifetime_s)
 
 
 async def _read_response(

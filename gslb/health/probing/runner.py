@@ -293,14 +293,15 @@ class ProbeRunner:
                 if group.last_result is None or self._is_changing(key):
                     yield name_of(key)
 
-    def certificates(self) -> Iterator[tuple[Hashable, float, str]]:
-        """Yield each key, the seconds until its certificate expires, and the label of that."""
+    def certificates(self) -> Iterator[tuple[Hashable, PeerCertificate]]:
+        """Yield each key, and its last certificate with the time that this has left now."""
         now = self._clock()
         for group in self._groups.values():
             if group.certificate is not None:
                 expires_at = group.replied_at + group.certificate.expires_in_s
+                certificate = replace(group.certificate, expires_in_s=expires_at - now)
                 for key in group.members:
-                    yield key, expires_at - now, group.certificate.label
+                    yield key, certificate
 
     def round_trips(self) -> Iterator[tuple[Hashable, float]]:
         """Yield each key whose round-trip time has been measured, and that time in seconds."""

@@ -6,7 +6,7 @@ get the results (see material.py).
 """
 
 import warnings
-from collections.abc import Hashable, Sequence
+from collections.abc import Container, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -17,9 +17,10 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey
 from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from gslb.errors import TlsError
-from gslb.http.tls.material import CertificateInfo, CertifiedKey
+from gslb.http.tls.material import CertificateInfo, CertifiedKey, Purpose
 from gslb.http.tls.pem import CERTIFICATE, CERTIFICATES, KEYS, Block, find_blocks
 
 CHAIN_MAX = 16  # certificates in one file
@@ -33,6 +34,15 @@ MALFORMED = (
     x509.DuplicateExtension,
     x509.UnsupportedGeneralNameType,
 )
+_USAGES = {
+    Purpose.SERVER: ExtendedKeyUsageOID.SERVER_AUTH,
+    Purpose.CLIENT: ExtendedKeyUsageOID.CLIENT_AUTH,
+}
+_PURPOSE_REMEDIES = {
+    Purpose.SERVER: "clients refuse it: have it issued for a server",
+    Purpose.CLIENT: "servers refuse it as a client certificate, and public CAs are dropping this "
+    "usage: get one from a private CA that the servers trust, or remove it if they ask for none",
+}
 
 # Several public roots have the serial number 0, and operators can do nothing about that.
 warnings.filterwarnings("ignore", "Parsed a serial number", module=__name__)
@@ -80,7 +90,9 @@ def parse_pair(certificate: bytes, key: bytes, passphrase: bytes = b"") -> Parse
         message = f"contains a certificate that can't be read: {_first_line(error)}"
         raise TlsError(message, "have it issued again") from None
     rest = b"".join(member.pem for member in _issuers_in_order(leaf, members))
-    material = CertifiedKey(leaf.pem + rest, block.pem, passphrase, info)
+    material = CertifiedKey(
+        leaf.pem + rest, block.pem, passphrase, info, _excluded(leaf.certificate)
+    )
     return ParsedPair(material, _kind_of(leaf.certificate, block, rest))
 
 
@@ -156,6 +168,15 @@ def _describe(leaf: x509.Certificate) -> CertificateInfo:
     )
 
 
+def _excluded(leaf: x509.Certificate) -> tuple[Purpose, ...]:
+    """Return what a certificate isn't for. Without the extension, it is for all (RFC 5280 §4.2.1.12)."""
+    with suppress(x509.ExtensionNotFound, *MALFORMED):
+        usages = list(leaf.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value)
+        if ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE not in usages:
+            return tuple(purpose for purpose, usage in _USAGES.items() if usage not in usages)
+    return ()
+
+
 def _kind_of(leaf: x509.Certificate, key: Block, issuers: bytes) -> Hashable:
     if key.encryption or "ENCRYPTED" in key.label:
         return None
@@ -177,6 +198,14 @@ def expired(info: CertificateInfo, now: float) -> TlsError | None:
         return TlsError(
             f"is not valid before {day(info.not_before)}", "wait, or set this machine's clock"
         )
+    return None
+
+
+def unsuitable(material: CertifiedKey, purposes: Container[Purpose]) -> TlsError | None:
+    """Return the error for a certificate that rules out one of its `purposes`, or None."""
+    for purpose in material.excluded:
+        if purpose in purposes:
+            return TlsError(f"lacks the extended key usage {purpose}", _PURPOSE_REMEDIES[purpose])
     return None
 
 

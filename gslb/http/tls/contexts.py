@@ -56,6 +56,7 @@ _SNI_ATTRIBUTE = "gslb_server_name"
 
 # These X509_V_ERR codes of OpenSSL mean that a certificate is self-signed or its issuer is missing.
 _UNKNOWN_AUTHORITY = {18, 19, 20, 21}
+_INVALID_PURPOSE = 26
 
 
 # The certificates for one name, with different types of keys. OpenSSL picks one for each client.
@@ -308,6 +309,8 @@ def tls_reason(error: ssl.SSLError) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         if error.verify_code in _UNKNOWN_AUTHORITY:
             return "its certificate is signed by an unknown CA: add that CA to `ca`"
+        if error.verify_code == _INVALID_PURPOSE:
+            return "its certificate is not for servers: its key usage must permit serverAuth"
         # Drop the prefix of messages such as "Hostname mismatch, certificate is not valid…".
         return f"its {error.verify_message.rpartition('mismatch, ')[2].rstrip('.')}"
     return (error.reason or type(error).__name__).lower().replace("_", " ")

@@ -7,6 +7,7 @@ what control has checked.
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from enum import StrEnum
 
 from gslb.common.text import quoted
 from gslb.model import KeyPair, ListenTls
@@ -14,6 +15,13 @@ from gslb.model import KeyPair, ListenTls
 # Where a certificate and its key come from; so far, always files. Only loader.py reads a source.
 # Other modules use it as a key of `TlsSecrets`, and its `certificate` as a display name.
 CertificateSource = KeyPair
+
+
+class Purpose(StrEnum):
+    """The side of a connection that presents a certificate, as its extended key usage is named."""
+
+    SERVER = "serverAuth"
+    CLIENT = "clientAuth"
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +37,10 @@ class CertificateInfo:
     key_type: str = ""
 
     @property
+    def lifetime_s(self) -> float:
+        return self.expires - self.not_before
+
+    @property
     def label(self) -> str:
         """The first name and the day of expiry, which are the same for every observer."""
         day = datetime.fromtimestamp(self.expires, UTC).strftime("%Y-%m-%d")
@@ -37,12 +49,16 @@ class CertificateInfo:
 
 @dataclass(frozen=True, slots=True)
 class CertifiedKey:
-    """A certificate chain and its key, both in PEM. `passphrase` is b"" if there is none."""
+    """A certificate chain and its key, both in PEM. `passphrase` is b"" if there is none.
+
+    `excluded` has the purposes that its extended key usage rules out.
+    """
 
     certificate: bytes
     key: bytes = field(repr=False)
     passphrase: bytes = field(repr=False)
     facts: CertificateInfo
+    excluded: tuple[Purpose, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from functools import lru_cache
 from gslb.common.file_stamp import file_stamp
 from gslb.errors import TlsError
 from gslb.http.tls.contexts import load_authorities, load_pair, new_client_context
-from gslb.http.tls.material import CertifiedKey
+from gslb.http.tls.material import CertifiedKey, Purpose
 from gslb.model import KeyPair
 lazy from gslb.http.tls.loader import read_authorities, read_pair
 lazy from gslb.http.tls.renewal import RenewalCheck
@@ -60,8 +60,10 @@ class OutboundFiles:
         new = read_pair(self.pair)
         check = RenewalCheck(time.time())
         old = self.material
-        if old is not None and check.is_valid(old) and (error := check.error(old, new)):
-            raise TlsError(f"{self.pair.certificate} {error}", error.remedy)
+        if old is not None and old != new and check.is_valid(old):
+            error = check.lost_purpose(old, new, [Purpose.CLIENT]) or check.error(old, new)
+            if error is not None:
+                raise TlsError(f"{self.pair.certificate} {error}", error.remedy)
         self.material = new
 
 

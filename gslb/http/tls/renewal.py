@@ -3,23 +3,30 @@
 A node doesn't know which CAs its clients trust. So it takes the old chain as evidence of what they
 need, and objects only if the same issuer has signed both leaves, or a sibling of it the new one. Any
 other chain that the node can't verify may simply be from a CA that it doesn't know.
+
+For a client certificate, the servers take the place of these clients.
 """
 
 import ssl
-from collections.abc import Hashable, Sequence
+from collections.abc import Collection, Hashable, Sequence
 from contextlib import suppress
+from typing import Any, cast
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from gslb.errors import TlsError
-from gslb.http.tls.certificates import MALFORMED, day, expired, parse_chain
+from gslb.http.tls.certificates import MALFORMED, day, expired, parse_chain, unsuitable
 from gslb.http.tls.contexts import verification_error
-from gslb.http.tls.material import CertifiedKey
+from gslb.http.tls.material import CertifiedKey, Purpose
 
 # OpenSSL's X509_V_ERR codes for a missing issuer, a wrong signature and a wrong date. The others,
 # such as for the uses that a leaf permits, don't concern all clients.
 _NO_PATH = frozenset({2, 7, 9, 10, 18, 19, 20, 21})
+# This long before its expiry, a certificate gives way to one that serves only some of its purposes,
+# so that these are never interrupted.
+HANDOVER_S = 60
 _LEAF_END = b"-----END CERTIFICATE-----\n"
 _REMEDY = "use the full chain that the CA has issued, such as fullchain.pem"
 
@@ -71,11 +78,20 @@ class RenewalCheck:
         is_signed = any(_has_signed(one, new_leaf) for one in (new_leaf, *new_issuers))
         with suppress(*MALFORMED):
             is_sibling = is_stale or _organizations(old_leaf) & _organizations(new_leaf)
-            if is_sibling and not is_signed and not self._has_path(new):
+            is_complete = is_signed or _is_from_root(new_leaf, old_issuers)
+            if is_sibling and not is_complete and not self._has_path(new):
                 name = new_leaf.issuer.rfc4514_string()
                 remedy = f"{_REMEDY}. If that issuer is a root, append it to the file"
                 return TlsError(f"lacks the intermediate certificate {name!r}", remedy)
         return None
+
+    def lost_purpose(
+        self, old: CertifiedKey, new: CertifiedKey, purposes: Collection[Purpose]
+    ) -> TlsError | None:
+        """Return an error if `new` rules out one of `purposes`, for which `old` can still serve."""
+        served = [purpose for purpose in purposes if purpose not in old.excluded]
+        is_usable = self.is_valid(old) and self._now < old.facts.expires - HANDOVER_S
+        return unsuitable(new, served) if is_usable else None
 
     def loses_trust(self, old: CertifiedKey, new: CertifiedKey) -> bool:
         """Return whether only `old` leads to a known CA. Clients may still know that of `new`."""
@@ -86,9 +102,9 @@ class RenewalCheck:
         """Return a value that is equal for certificates with the same paths."""
         pem, end, issuers = material.certificate.partition(_LEAF_END)
         leaf = parse_chain(pem + end)[0].certificate
-        with suppress(x509.ExtensionNotFound, *MALFORMED):
-            signer = leaf.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value
-            return leaf.issuer, signer, issuers, self.is_valid(material)
+        with suppress(*MALFORMED):
+            if signer := _signer_id(leaf):
+                return leaf.issuer, signer, issuers, self.is_valid(material)
         return material.certificate
 
     def _has_path(self, material: CertifiedKey) -> bool:
@@ -143,11 +159,48 @@ class RenewalCheck:
 
 
 def _has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
-    try:
-        certificate.verify_directly_issued_by(issuer)
-    except (InvalidSignature, *MALFORMED):
-        return False
-    return True
+    """Like `verify_directly_issued_by`, which demands that the names are equal byte for byte."""
+    with suppress(InvalidSignature, AttributeError, *MALFORMED):
+        if _comparable(certificate.issuer) != _comparable(issuer.subject):
+            return False
+        key = issuer.public_key()
+        scheme: tuple[Any, ...] = ()  # Edwards curves have no parameters
+        if isinstance(key, rsa.RSAPublicKey):
+            scheme = (
+                certificate.signature_algorithm_parameters,
+                certificate.signature_hash_algorithm,
+            )
+        elif isinstance(key, ec.EllipticCurvePublicKey):
+            scheme = (certificate.signature_algorithm_parameters,)
+        cast("Any", key).verify(certificate.signature, certificate.tbs_certificate_bytes, *scheme)
+        return True
+    return False
+
+
+def _comparable(name: x509.Name) -> list[tuple[x509.ObjectIdentifier, list[str]]]:
+    """Return a name without its string types, its case and its spacing (RFC 5280 §7.1)."""
+    return [(part.oid, str(part.value).casefold().split()) for part in name]
+
+
+def _signer_id(certificate: x509.Certificate) -> bytes | None:
+    """Return the identifier of the key that has signed a certificate, if it has one."""
+    with suppress(x509.ExtensionNotFound, *MALFORMED):
+        extension = certificate.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier)
+        return extension.value.key_identifier
+    return None
+
+
+def _is_from_root(leaf: x509.Certificate, chain: Sequence[x509.Certificate]) -> bool:
+    """Return whether the issuer of `leaf` is the CA at which `chain` ends, which clients have.
+
+    The chain may not contain that CA, so it is recognized by its name and the identifier of its key.
+    """
+    name = _comparable(leaf.issuer)
+    if any(_comparable(one.subject) == name != _comparable(one.issuer) for one in chain):
+        return False  # an intermediate, which `leaf` needs, too
+    signers = {_signer_id(one) for one in chain if _comparable(one.issuer) == name}
+    known = signers - {None}
+    return bool(signers) and (not known or _signer_id(leaf) in {None, *known})
 
 
 def _organizations(leaf: x509.Certificate) -> set[x509.NameAttribute[str | bytes]]:

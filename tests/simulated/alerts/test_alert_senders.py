@@ -43,7 +43,7 @@ def test_the_second_edge_resolves_an_alert_that_the_dead_first_edge_has_sent(new
 
 def test_an_expiring_certificate_that_all_nodes_see_is_sent_once(new_cluster, tmp_path):
     cluster = new_cluster(edge_count=2, region_count=1)
-    certificate = Authority(tmp_path / "keys").issue("admin.example.com", days=5)
+    certificate = Authority(tmp_path / "keys").issue("admin.example.com", days=5, age_days=85)
     file = cluster.file("gslb.yaml")
     file.add("admin", {"tls": {"certificates": [certificate.pair]}})
     file.update("alerts", rules={"certificate_renewal": {"for": "4s"}})

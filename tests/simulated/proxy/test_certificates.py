@@ -34,7 +34,7 @@ from tests.simulation.dynamic_updates import txt_records
 from tests.simulation.helpers import region_states
 from tests.simulation.programs import CLUSTER_KEY, Program
 from tests.simulation.trace import NEAREST
-from tests.support.tls.certificates import Authority
+from tests.support.tls.certificates import CLIENT_AUTH, SERVER_AUTH, Authority
 
 OTHER = "other.example.com"
 WILDCARD = "*.example.com"
@@ -362,6 +362,7 @@ def test_a_failing_renewal_of_six_days_is_a_ticket_and_then_a_page(new_cluster):
     cluster.until(lambda: served_serial(cluster, "dublin"), ORDERED_S, 0.5)
     old = served_serial(cluster, "dublin")
     assert certificate_problems(cluster) == []
+    assert "overdue" not in cluster.output("certificates")
 
     ca.uses_other_key = True
     ca.skip(3.1 * DAY_S)
@@ -381,6 +382,23 @@ def test_a_failing_renewal_of_six_days_is_a_ticket_and_then_a_page(new_cluster):
         ("certificate_renewal", NEAREST): "page",
         ("certificate_renewal", f"{NEAREST} order"): "ticket",
     }
+    assert served_serial(cluster, "dublin") == old
+    assert "overdue" in cluster.output("certificates")
+
+
+def test_files_of_six_days_are_no_problem_until_a_renewal_lacks_their_usage(new_cluster, tmp_path):
+    cluster, _ = small(new_cluster)
+    authority = Authority(tmp_path / "files")
+    issued = authority.issue(NEAREST, days=6, age_days=0, usages=[SERVER_AUTH])
+    use_listener(cluster, AUTOMATIC | {"tls": {"certificates": [issued.pair]}})
+    cluster.start()
+    old = cluster.until(lambda: served_serial(cluster, "dublin"), 5)
+    cluster.wait(3)
+    assert certificate_problems(cluster) == []
+
+    authority.issue(NEAREST, days=6, age_days=0, usages=[CLIENT_AUTH]).copy_to(issued)
+    [problem] = cluster.until(lambda: certificate_problems(cluster), 8)
+    assert "lacks the extended key usage serverAuth" in problem.text
     assert served_serial(cluster, "dublin") == old
 
 

@@ -2,6 +2,7 @@
 
 import ipaddress
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -15,6 +16,9 @@ from cryptography.hazmat.primitives.serialization import (
     NoEncryption,
     PrivateFormat,
 )
+
+SERVER_AUTH = x509.ExtendedKeyUsageOID.SERVER_AUTH
+CLIENT_AUTH = x509.ExtendedKeyUsageOID.CLIENT_AUTH
 
 
 def _name(text: str, organization: str = "") -> x509.Name:
@@ -86,8 +90,13 @@ class Authority:
         kind: str = "ec",
         passphrase: str = "",
         common_name: str = "",
+        age_days: float | None = None,
+        usages: Sequence[x509.ObjectIdentifier] = (),
     ) -> Issued:
-        """A certificate for DNS names and IP addresses. With negative `days` it has expired."""
+        """A certificate for DNS names and IP addresses. With negative `days` it has expired.
+
+        Without `age_days`, about half of its lifetime is over. `usages` is its extended key usage.
+        """
         key = (
             ec.generate_private_key(ec.SECP256R1())
             if kind == "ec"
@@ -98,6 +107,8 @@ class Authority:
             key.public_key(),
             names,
             days=days,
+            age_days=age_days,
+            usages=usages,
         )
         self._made += 1
         issued = Issued(self._folder / f"{self._made}.pem", self._folder / f"{self._made}.key")
@@ -107,7 +118,15 @@ class Authority:
         return issued
 
     def _sign(
-        self, subject, public, names=(), *, days: float = 3650, authority: bool = False
+        self,
+        subject,
+        public,
+        names=(),
+        *,
+        days: float = 3650,
+        authority: bool = False,
+        age_days=None,
+        usages=(),
     ) -> x509.Certificate:
         now = datetime.fromtimestamp(time.time(), UTC)  # `datetime.now` ignores a simulated clock
         builder = (
@@ -116,7 +135,7 @@ class Authority:
             .issuer_name(self._name)
             .public_key(public)
             .serial_number(x509.random_serial_number())
-            .not_valid_before(now - timedelta(days=abs(days) + 1))
+            .not_valid_before(now - timedelta(days=abs(days) + 1 if age_days is None else age_days))
             .not_valid_after(now + timedelta(days=days))
             .add_extension(x509.BasicConstraints(ca=authority, path_length=None), critical=True)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(public), critical=False)
@@ -139,6 +158,8 @@ class Authority:
                 decipher_only=False,
             )
             builder = builder.add_extension(usage, critical=True)
+        if usages:
+            builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
         if names:
             others = x509.SubjectAlternativeName([_general(name) for name in names])
             builder = builder.add_extension(others, critical=False)

@@ -39,7 +39,7 @@ from gslb.control.certificates.acme.models import (
     digest_of,
 )
 from gslb.control.certificates.acme.peers import CertificatePeer
-from gslb.control.certificates.acme.problems import unrenewed_certificates
+from gslb.control.certificates.acme.problems import is_overdue, unrenewed_certificates
 from gslb.control.certificates.component import CertificateWatcher
 from gslb.control.cluster.members import Member, Members, ranked
 from gslb.control.health.region_monitor import RegionMonitor
@@ -516,6 +516,7 @@ class AutomaticCertificates(Component):
             name=name,
             version=held.version,
             expires_in_s=round(held.info.expires - self._context.unix_s()),
+            is_overdue=is_overdue(held.info, self._context.unix_s()),
             has_successor=name in self._replaced and name in self.newest,
         )
 

@@ -245,6 +245,7 @@ class AutomaticCertificate:
     expires_in_s: Annotated[
         int | None, doc("negative if it has expired; null if there is no certificate yet")
     ] = None
+    is_overdue: Annotated[bool, doc("whether less than a fifth of its lifetime is left")] = False
     has_successor: Annotated[bool, doc("whether a newer one waits for its turn")] = False
 
 

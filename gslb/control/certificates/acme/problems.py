@@ -6,10 +6,9 @@ The thresholds are shares of a certificate's lifetime, which may be as short as 
 from collections.abc import Iterator, Mapping, Sequence
 
 from gslb.common.text import some_names
-from gslb.control.certificates.acme.schedule import DAY_S
+from gslb.control.certificates.problems import DAY_S, describe_expiry
 from gslb.http.tls.material import CertificateInfo
 from gslb.model.problems import Problem, Subject
-from gslb.model.units import rough_duration
 
 # Renewals begin when a quarter is left, at the latest.
 TICKET_SHARE = 1 / 5
@@ -50,16 +49,20 @@ def failed_revocations(names: Sequence[str], error: str) -> Iterator[Problem]:
         )
 
 
+def is_overdue(info: CertificateInfo, now: float) -> bool:
+    """Return whether an automatic certificate should have been replaced by now."""
+    return info.expires - now < TICKET_SHARE * info.lifetime_s
+
+
 def unrenewed_certificates(in_use: Mapping[str, CertificateInfo], now: float) -> Iterator[Problem]:
     """Report the certificates that should have been replaced. Shortly before expiry, this pages."""
     for name, info in in_use.items():
-        lifetime_s = info.expires - info.not_before
-        left_s = info.expires - now
-        if left_s >= TICKET_SHARE * lifetime_s:
+        if not is_overdue(info, now):
             continue
-        expiry = f"expires in {rough_duration(left_s)}" if left_s > 0 else "has expired"
+        left_s = info.expires - now
+        expiry = describe_expiry(left_s)
         headline = f"The certificate for {name} wasn't renewed at {{nodes}}, and {expiry}"
-        pages = left_s < min(PAGE_SHARE * lifetime_s, PAGE_MAX_S)
+        pages = left_s < min(PAGE_SHARE * info.lifetime_s, PAGE_MAX_S)
         yield Problem(
             "certificate_renewal", Subject(service=name), headline, level="page" if pages else None
         )

@@ -6,12 +6,11 @@
 from hashlib import sha256
 
 from gslb.control.certificates.acme.models import HeldCertificate, OrderAttempt, RenewalWindow
+from gslb.control.certificates.problems import DAY_S, SHORT_LIFETIME_S
 from gslb.http.tls.material import CertificateInfo
 
 MINUTE_S = 60
 HOUR_S = 3600
-DAY_S = 86_400
-SHORT_LIFETIME_S = 10 * DAY_S
 # A certificate that begins later than this is refused: its dates would postpone the next renewal.
 POSTDATED_MAX_S = DAY_S
 # The pauses after failed orders. Let's Encrypt allows five failed validations of a name in an hour.
@@ -43,7 +42,7 @@ def new_version(chain: str, info: CertificateInfo, previous: int) -> int:
 def renewal_time(certificate: HeldCertificate, window: RenewalWindow | None = None) -> float:
     """Return when to renew a certificate: in the CA's window, or else by its lifetime."""
     info = certificate.info
-    lifetime_s = info.expires - info.not_before
+    lifetime_s = info.lifetime_s
     if window is None:
         return info.not_before + lifetime_s * (1 / 2 if lifetime_s < SHORT_LIFETIME_S else 2 / 3)
 

@@ -27,7 +27,7 @@ from gslb.model import KeyPair, ServerTls
 from tests.support.clocks.async_wait import until
 from tests.support.config.config_files import loaded
 from tests.support.health.probe_runner import running
-from tests.support.tls.certificates import Authority
+from tests.support.tls.certificates import CLIENT_AUTH, Authority
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nready"
 
@@ -219,10 +219,28 @@ async def test_what_a_certificate_has_left_is_known_for_each_target(serve, autho
     targets = {"soon": soon, ("agent", "alike"): soon, "plain": plain}
     async with running(targets, keys=keys_of(authority)) as (runner, results):
         await until(lambda: len(results) == 3)
-        left = {key: left_s for key, left_s, _ in runner.certificates()}
-        labels = {label for _, _, label in runner.certificates()}
+        left = {key: seen.expires_in_s for key, seen in runner.certificates()}
+        labels = {(seen.label, seen.lifetime_s) for _, seen in runner.certificates()}
     assert left.keys() == {"soon", ("agent", "alike")}
     assert all(4.9 * DAY_S < left_s < 5 * DAY_S for left_s in left.values())
     assert [name_of(key) for key in left] == ["soon", "agent/alike"]
-    own = read_pair(KeyPair(str(issued.certificate), str(issued.key))).facts.label
-    assert labels == {own}, "the node that has it calls it the same"
+    own = read_pair(KeyPair(str(issued.certificate), str(issued.key))).facts
+    assert labels == {(own.label, 11 * DAY_S)}, "the node that has it calls it the same"
+
+
+async def test_a_certificate_for_addresses_has_the_same_label_in_a_check(serve, authority):
+    issued = authority.issue("2001:db8::a", "127.0.0.1", days=0.5)
+    url = f"https://127.0.0.1:{await serve(issued=issued)}"
+    target = ProbeTarget(TlsCheck(), url, 5.0, 5.0, 2.0, tls=HERE)
+    async with running({"a": target}, keys=keys_of(authority)) as (runner, results):
+        await until(lambda: results)
+        [(_, seen)] = runner.certificates()
+    assert seen.label == read_pair(KeyPair(str(issued.certificate), str(issued.key))).facts.label
+    assert seen.validity == "its certificate is valid for less than a day"
+
+
+async def test_a_check_says_that_a_certificate_is_not_for_servers(serve, authority):
+    port = await serve(issued=authority.issue("127.0.0.1", usages=[CLIENT_AUTH]))
+    result = await verdict(port, TlsCheck(), keys=keys_of(authority), tls=HERE)
+    assert not result[0]
+    assert "serverAuth" in result[1]

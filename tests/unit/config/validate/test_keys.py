@@ -3,12 +3,13 @@
 import time
 
 import pytest
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
 from gslb.errors import ConfigError
 from tests.support.config.config_files import FILES, changed, write
-from tests.support.tls.certificates import Authority
+from tests.support.tls.certificates import CLIENT_AUTH, SERVER_AUTH, Authority
 
 SHORT = 'listen: ["127.0.0.1:8101"]'
 
@@ -108,6 +109,45 @@ def test_a_wrong_key_for_redis_stops_only_a_check(tmp_path, authority):
     assert messages_of(tmp_path, {**FILES, "west.yaml": region}, KeyChecks()) == []
     [problem] = load(tmp_path / "files", environment={}, keys=KeyChecks()).tolerated
     assert problem.message == f"{key} is not the key of its certificate"
+
+
+def as_server(issued):
+    files = with_tls(issued.listen)
+    return files | {"east.yaml": files["east.yaml"] + "allow_plaintext: true\n"}
+
+
+def as_pool_client(issued):
+    tls = f"retries: {{attempts: 3}}\n      tls: {issued.listen}"
+    return {**FILES, "west.yaml": changed("west.yaml", "retries: {attempts: 3}", tls)}
+
+
+def as_redis_client(issued):
+    url = f"rediss://127.0.0.1?ssl_certfile={issued.certificate}&ssl_keyfile={issued.key}"
+    return {**FILES, "west.yaml": changed("west.yaml", SHORT, f'{SHORT}\n  limits_redis: "{url}"')}
+
+
+@pytest.mark.parametrize(
+    ("use", "needed", "other", "name"),
+    [
+        (as_pool_client, CLIENT_AUTH, SERVER_AUTH, "clientAuth"),
+        (as_redis_client, CLIENT_AUTH, SERVER_AUTH, "clientAuth"),
+        (as_server, SERVER_AUTH, CLIENT_AUTH, "serverAuth"),
+    ],
+    ids=["pool", "Redis", "listener"],
+)
+def test_a_certificate_for_another_use_stops_only_a_check(
+    tmp_path, authority, use, needed, other, name
+):
+    folder = tmp_path / "files"
+    for usages in ([], [needed], [other, ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE]):
+        issued = authority.issue("*.example.com", usages=usages)
+        assert messages_of(tmp_path, use(issued), ALL) == []
+        load(folder, environment={}, keys=ALL, strict=True)
+
+    issued = authority.issue("*.example.com", usages=[other])
+    assert messages_of(tmp_path, use(issued), KeyChecks("west")) == [], "a node starts"
+    with pytest.raises(ConfigError, match=f"lacks the extended key usage {name}"):
+        load(folder, environment={}, keys=ALL, strict=True)
 
 
 def test_a_wrong_passphrase(tmp_path, authority):

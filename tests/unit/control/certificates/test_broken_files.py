@@ -142,18 +142,16 @@ def test_a_known_root_of_the_same_organization_needs_no_chain(node):
 
 @pytest.mark.parametrize("knows_root", [True, False])
 @pytest.mark.parametrize(("name", "organization"), [("other", "Other"), ("issuer", "")])
-def test_a_move_to_an_unknown_ca_is_used_and_reported_if_the_old_one_was_known(
-    wait, new_node, tmp_path, knows_root, name, organization
+def test_a_move_to_an_unknown_ca_is_used_and_only_logged_if_the_old_one_was_known(
+    wait, new_node, tmp_path, caplog, knows_root, name, organization
 ):
     node = Node(new_node, tmp_path, knows_root=knows_root)
     other = Authority(tmp_path / "new", name, organization=organization)
     leaf = node.install(b"", other)
     for _ in range(2):
-        assert ("has no path to a known CA" in node.check()) == knows_root
+        assert node.check() == ""
         assert node.serves(leaf)
-
-    node.root.file.write_bytes(pem(other))
-    assert node.check() == ""
+    assert caplog.text.count("has no path to a CA that this node knows") == knows_root
 
 
 VALID = {
@@ -179,7 +177,7 @@ def test_a_chain_may_drop_its_root_or_a_cross_sign_of_it(node):
     for authority, extra in ((unknown, pem(unknown)), (node.root, unknown.cross_sign(node.root))):
         for issuers in (extra, b""):
             leaf = node.install(issuers, authority)
-            assert bool(node.check()) == (authority is unknown)
+            assert node.check() == ""
             assert node.serves(leaf)
 
 

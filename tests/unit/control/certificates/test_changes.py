@@ -6,7 +6,7 @@ from cryptography import x509
 
 from gslb.control.certificates.changes import https_hosts, lost_certificates
 from gslb.model import KeyPair, Listener, ListenTls, Location, Plan, Region, Service
-from tests.support.tls.certificates import Authority
+from tests.support.tls.certificates import CLIENT_AUTH, Authority
 
 
 def plan(
@@ -53,8 +53,24 @@ def test_a_host_keeps_its_certificate_and_gets_no_expired_one(tmp_path):
     assert finding.text.startswith(f"{late.certificate} expired on {expiry:%Y-%m-%d}")
 
 
+def test_a_listener_gets_no_certificate_that_is_only_for_clients(tmp_path):
+    authority = Authority(tmp_path)
+    old = plan(authority.issue("*.example.com"))
+    [finding] = lost_certificates(old, plan(authority.issue("*.example.com", usages=[CLIENT_AUTH])))
+    assert finding.name == "no-certificate/2.pem"
+    assert "serverAuth" in finding.text
+
+
 def test_the_hosts_of_https_urls_count():
     assert https_hosts(plan(services=(), url="https://eu.example.com")) == {"eu.example.com"}
+
+
+def test_an_address_keeps_its_place_in_the_first_certificate(tmp_path):
+    authority = Authority(tmp_path)
+    address, names = authority.issue("2001:db8::1"), authority.issue("*.example.com")
+    url = "https://[2001:db8::1]"
+    old = plan(address, names, url=url)
+    assert found(old, plan(names, address, url=url)) == ["no-certificate/2001:db8::1"]
 
 
 def test_a_public_name_keeps_its_certificate(tmp_path):
