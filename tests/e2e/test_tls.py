@@ -303,7 +303,8 @@ def test_a_renewed_certificate_is_served_and_open_connections_go_on(secure):
     refused = secure.box.gslb("reload", "--node", f"http://127.0.0.1:{port}")
     assert refused.returncode == 2 and "eu-west.yaml:" in refused.stdout + refused.stderr
     secure.default.key.write_bytes(good)
-    until(lambda: problem() == "", 15, "all is well again")
+    # The alert rule of this cluster has `days: 100`.
+    until(lambda: problem() == "expires in 90 days: renew it", 15, "the key is accepted again")
 
 
 @pytest.mark.usefixtures("restored")
