@@ -181,7 +181,12 @@ class LatencyRule(AlertRule):
 class ExpiryRule(AlertRule):
     """A certificate expires soon: a listener's, or one that a health check has seen."""
 
-    days: Annotated[int, Ge(1), Le(365), doc("fires if fewer days are left")] = 14
+    days: Annotated[
+        int,
+        Ge(1),
+        Le(365),
+        doc("fires if fewer days are left; for a lifetime below 89 days, only in its last quarter"),
+    ] = 14
 
 
 @dataclass(frozen=True, slots=True)
@@ -477,7 +482,7 @@ class RulesSection(Section):
     certificate_renewal: ExpiryRule = _row(
         ExpiryRule(for_s=600.0),
         "a certificate expires soon, or can't be obtained. It pages if it has expired; for an "
-        "automatic certificate, shortly before that",
+        "automatic or short-lived certificate, shortly before that",
     )
     password_file: AlertRule = _row(
         AlertRule(for_s=30.0),
