@@ -9,6 +9,7 @@ from urllib.parse import quote, unquote, urlsplit
 from gslb.admin.explanation import ExplainError, Explanation
 from gslb.errors import HttpError
 from gslb.http.request_head import HOST, TEXT, TOKEN, RequestHead, parse_request
+from gslb.model.idn import ascii_name
 from gslb.model.keys import doc
 from gslb.model.units import port_of
 
@@ -58,8 +59,10 @@ def request_for(url: str, method: str, headers: Sequence[str]) -> UrlRequest:
 
     try:
         parts = urlsplit(url)
-        port, authority = port_of(parts), parts.netloc.encode("idna")
-        name = (parts.hostname or "").encode("idna").decode()
+        port = port_of(parts)
+        host, colon, rest = parts.netloc.partition(":")
+        authority = f"{ascii_name(host)}{colon}{rest}".encode("ascii")
+        name = urlsplit(f"//{authority.decode()}").hostname or ""
     except ValueError:
         raise ExplainError("the URL has an invalid host or port") from None
     if "@" in parts.netloc:

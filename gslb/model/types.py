@@ -26,6 +26,7 @@ from pydantic import (
 from pydantic_core import PydanticCustomError
 
 from gslb.errors import SECRET_PERMISSIONS, RedisUrlError
+from gslb.model.idn import ascii_remedy
 from gslb.model.keys import FromText, Hint, TextLike, WrittenAs, check_length, fitting, refusal
 from gslb.model.redis_url import parse_redis_url
 from gslb.model.units import (
@@ -103,11 +104,7 @@ def host_name(text: str) -> str:
     name = text.lower().removesuffix(".")
     check_length(name, HOST_NAME_MAX)
     if not name.isascii():
-        try:
-            remedy = f"write it in its ASCII form: {name.encode('idna').decode()}"
-        except UnicodeError:
-            remedy = "write it in its ASCII form, which begins with xn--"
-        raise refusal(f"{text!r} has letters that DNS does not allow", remedy)
+        raise refusal(f"{text!r} has letters that DNS does not allow", ascii_remedy(text))
     labels = name.split(".")
     if max(map(len, labels)) > NAME_MAX:
         raise refusal(
@@ -148,6 +145,8 @@ def server_host(text: str) -> str:
 
 def _domain(text: str) -> str:
     domain = text.lower().removeprefix(".").removesuffix(".")
+    if not domain.isascii():
+        raise refusal(f"{text!r} has letters that DNS does not allow", ascii_remedy(text))
     if not _DOMAIN(domain):
         raise refusal(
             f"{text!r} is not a domain", "write a name of at least two labels, such as example.com"

@@ -510,12 +510,21 @@ def _has_records(name: bytes, zones: Zones) -> bool:
     return node is not None and bool(node.rrsets or node.service)
 
 
+def _record_for(alias: str, service: str, zones: Zones) -> str:
+    """Return what makes DNS answer an alias in our zones."""
+    if is_placeholder(service):
+        return "the edges' addresses"
+    # No CNAME can stand beside other records (RFC 1034 §3.6.2), and the bare domain always has some.
+    kind = "ALIAS" if _has_records(wire_name(alias), zones) else "CNAME"
+    return f'{{name: "{alias}.", type: {kind}, data: "{service}."}}'
+
+
 def _note_public_names(config: Config, plan: Plan) -> Iterator[Remark]:
     """Note aliases in our zones without a record, and CNAMEs to services that lack the alias."""
     zones = Zones(plan.zones.values(), ())
     for alias, service in plan.aliases.items():
         if alias != service and zone_of(alias, plan.zones) and not is_defined(alias, zones):
-            missing = "the edges' addresses" if is_placeholder(service) else f"a CNAME of {service}"
+            missing = _record_for(alias, service, zones)
             yield Remark(
                 alias,
                 f"DNS doesn't answer this public name. Add {missing} to the `records` of its zone",

@@ -210,7 +210,9 @@ def check_secondaries(document: Document, config: Config) -> None:
                 )
                 document.add_at((*path_of(document, "services", user), "steering"), message, remedy)
             else:
-                remedy = "write a CNAME instead, or remove the secondaries of this zone"
+                # The bare domain can't have a CNAME.
+                instead = "the addresses of a front door" if name == origin else "a CNAME"
+                remedy = f"write {instead} instead, or remove the secondaries of this zone"
                 message += f"; its ALIAS leads to {service.name}"
                 document.add_at(_alias_path(document, config, origin, name), message, remedy)
 

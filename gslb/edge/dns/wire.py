@@ -16,6 +16,7 @@ from ipaddress import ip_address
 from typing import NamedTuple
 
 from gslb.errors import WireError
+from gslb.model.idn import ascii_remedy
 from gslb.model.zones import LABEL_BYTES_MAX, NAME_BYTES_MAX
 
 HEADER_BYTES = 12
@@ -131,9 +132,8 @@ def encode_name(text: str, origin: bytes = b"\0") -> bytes:
     try:
         rest = text.encode("ascii")
     except UnicodeEncodeError:
-        raise ValueError(
-            f"the name {_for_display(text)!r} is not ASCII: write it as xn--…"
-        ) from None
+        shown = _for_display(text)
+        raise ValueError(f"the name {shown!r} is not ASCII: {ascii_remedy(shown)}") from None
 
     wire = b""
     absolute = False

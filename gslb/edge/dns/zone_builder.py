@@ -252,9 +252,10 @@ def _exclusive_conflict(owner: bytes, kind: int, kinds: AbstractSet[int]) -> Rec
     others = ", ".join(sorted(type_name(other) for other in kinds - {kind})) or f"another {name}"
     excluded = "other records" if kind == CNAME else "addresses"
     message = f"{name_text(owner)} has {others} beside its {name}"
-    return RecordConflict(
-        message, f"{name} can't be combined with {excluded}: remove it or the others"
-    )
+    remedy = "remove it or the others"
+    if kind == CNAME and SOA in kinds:  # the bare domain, whose SOA and NS can't be removed
+        remedy = "write `type: ALIAS` instead"
+    return RecordConflict(message, f"{name} can't be combined with {excluded}: {remedy}")
 
 
 def wire_name(name: str) -> bytes:

@@ -63,6 +63,7 @@ NOT_BEFORE_FORK = {
     "gslb.http.tls.certificates",
     "gslb.http.tls.loader",
     "gslb.http.tls.renewal",
+    "idna",
     "passlib",
     "prometheus_client",
     # The prober imports it for its first gRPC check, and serves no clients.
