@@ -10,7 +10,8 @@ class CorsRule:
     """Cross-origin resource sharing (Fetch Standard §3.3).
 
     Attributes:
-        origins: As browsers send them, or only ANY_ORIGIN.
+        origins: As browsers send them, but perhaps with `*` for the first labels or for the port.
+            Or only ANY_ORIGIN.
         credentials: Whether requests may have cookies or a password.
         methods: Those that a preflight allows, or () for the one that it asks for.
         headers: The request headers that a preflight allows, or () for those that it asks for.

@@ -20,6 +20,18 @@ _remove_grants = re.compile(
 _varies_by_origin = re.compile(
     rb"\n(?i:vary):(?:[^\r\n,]*+,)*?[ \t]*+(?i:origin)[ \t]*+[,\r]"
 ).search
+# An origin as browsers write it. The groups are the scheme, the host, and the port with its colon.
+_split_origin = re.compile(
+    rb"(https?://)(?=.{1,259}\Z)((?:[a-z0-9_-]++\.)*+[a-z0-9_-]++|\[[0-9a-f:]++\])(:[0-9]{1,5}|)"
+).fullmatch
+# `cors` alone decides these in the response to a preflight. A route's rules for them are meant for
+# the responses of its servers.
+PREFLIGHT_FIELDS = (
+    "vary",
+    "access-control-allow-methods",
+    "access-control-allow-headers",
+    "access-control-max-age",
+)
 _PREFLIGHT_START = (
     b"HTTP/1.1 204 No Content\r\n"
     b"Vary: Origin, Access-Control-Request-Method, Access-Control-Request-Headers\r\n"
@@ -60,13 +72,25 @@ def choose_for_cors[T: _Routed](router: Router[T], request: Request) -> T | None
 class Cors:
     """The compiled `cors` of a route."""
 
-    __slots__ = ("_exposed", "_for_any", "_grants", "_headers", "_max_age", "_methods")
+    __slots__ = (
+        "_credentials",
+        "_exposed",
+        "_for_any",
+        "_grants",
+        "_headers",
+        "_max_age",
+        "_methods",
+        "_wildcards",
+    )
 
     def __init__(self, rule: CorsRule) -> None:
-        credentials = _line("Allow-Credentials", ["true"] * rule.credentials)
-        grants = {one: _line("Allow-Origin", [one]) + credentials for one in rule.origins}
-        self._for_any = grants.pop(ANY_ORIGIN, b"")
-        self._grants: dict[bytes | None, bytes] = {one.encode(): grants[one] for one in grants}
+        self._credentials = _line("Allow-Credentials", ["true"] * rule.credentials)
+        origins = {one.encode() for one in rule.origins if one != ANY_ORIGIN}
+        self._for_any = self._grant(b"*") if ANY_ORIGIN in rule.origins else b""
+        self._wildcards = {one for one in origins if b"*" in one}
+        self._grants: dict[bytes | None, bytes] = {
+            one: self._grant(one) for one in origins - self._wildcards
+        }
         self._exposed = _line("Expose-Headers", rule.expose_headers)
         self._methods = _line("Allow-Methods", rule.methods)
         self._headers = _line("Allow-Headers", rule.headers)
@@ -80,7 +104,7 @@ class Cors:
         if (asked := _asked_for(request)) is None:
             return None
         origin, method = asked
-        if not self._for_any and origin not in self._grants:
+        if not (self._for_any or origin in self._grants or self._wildcard_grant(request)):
             return _PREFLIGHT_START
         # `*` wouldn't do for "all": it is no wildcard with credentials, or for Authorization.
         methods = self._methods or b"Access-Control-Allow-Methods: %b\r\n" % method
@@ -97,9 +121,27 @@ class Cors:
         # Without Vary on every response, a cache could give one without a grant to a listed origin.
         if not _varies_by_origin(lines):
             lines += b"Vary: Origin\r\n"
-        if grant := self._grants.get(request.header(b"origin")):
+        grant = self._grants.get(request.header(b"origin"))
+        if grant or (self._wildcards and (grant := self._wildcard_grant(request))):
             lines += grant + self._exposed
         return lines + b"\r\n"
+
+    def _grant(self, origin: bytes) -> bytes:
+        return b"Access-Control-Allow-Origin: %b\r\n%b" % (origin, self._credentials)
+
+    def _wildcard_grant(self, request: Request) -> bytes:
+        """Return the grant if a wildcard covers the origin. `*.` stands for one or more whole labels."""
+        parts = _split_origin(request.header(b"origin") or b"")
+        if parts is None:
+            return b""
+        scheme, host, port = parts.groups()
+        while scheme + host + port not in self._wildcards:
+            if scheme + host + b":*" in self._wildcards:
+                break
+            if not (parent := host.removeprefix(b"*.").partition(b".")[2]):
+                return b""
+            host = b"*." + parent
+        return self._grant(parts[0])
 
 
 def _line(name: str, values: Iterable[str]) -> bytes:

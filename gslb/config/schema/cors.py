@@ -8,6 +8,8 @@ from pydantic import AfterValidator, Field, Strict, model_validator
 
 from gslb.config.schema.match import Methods
 from gslb.config.schema.plugins import refusal_at
+from gslb.http.client_address import parse_address
+from gslb.http.request import host_name
 from gslb.model import CorsRule
 from gslb.model.cors import ANY_ORIGIN
 from gslb.model.keys import Hint, Section, WrittenAs, or_keyword, refusal
@@ -18,6 +20,7 @@ NAMES_MAX = 64
 
 # The pages of apps and browser extensions have schemes of their own, as in capacitor://localhost.
 _has_other_scheme = re.compile(r"(?!https?:)[a-z][a-z0-9+.-]{0,31}://[a-z0-9.:-]{1,253}").fullmatch
+_split_wildcards = re.compile(r"(?i)(https?://)(\*\.)?([^*]+?)(:\*)?/?").fullmatch
 
 
 def _parse_origin(text: str) -> str:
@@ -26,9 +29,26 @@ def _parse_origin(text: str) -> str:
         raise refusal("any site can send the origin null", "list only the origins of your pages")
     if text == ANY_ORIGIN or _has_other_scheme(text.lower()):
         return text.lower()
-    if "*" in text:
-        raise refusal(f"{text!r} is not an origin", 'list each origin, or write only "*"')
-    return url(text)
+    return _parse_wildcards(text) if "*" in text else url(text)
+
+
+def _parse_wildcards(text: str) -> str:
+    """Normalize an origin that has `*` for the first labels of its host, or for its port."""
+    misplaced = refusal(
+        f"{text!r} is not an origin",
+        "write `*` only for the first labels or for the port, such as https://*.example.com",
+    )
+    if (parts := _split_wildcards(text)) is None:
+        raise misplaced
+    scheme, labels, rest, port = parts.groups("")
+    authority = url(scheme + rest).removeprefix(scheme.lower())
+    host = host_name(authority)
+    if (port and re.search(r":\d*\Z", rest)) or (labels and parse_address(host.strip("[]"))):
+        raise misplaced
+    if labels and "." not in host and host != "localhost":
+        remedy = "write your own domain, such as https://*.example.com"
+        raise refusal(f"{text!r} would allow the sites of strangers", remedy)
+    return scheme.lower() + labels + authority + port
 
 
 Origin = Annotated[str, AfterValidator(_parse_origin), Hint("origin")]
@@ -39,7 +59,10 @@ class CorsSection(Section):
     """Lets the pages of other sites read the responses, and answers their preflight requests."""
 
     origins: Annotated[tuple[Origin, ...], Strict(False), MinLen(1), MaxLen(ORIGINS_MAX)] = Field(
-        description='the sites, such as `https://app.example.com`, or `"*"` for all'
+        description=(
+            "the sites, such as `https://app.example.com`, `https://*.example.com` or "
+            '`http://localhost:*`, or `"*"` for all'
+        )
     )
     credentials: bool = Field(
         default=False, description="whether their requests may have cookies or a password"

@@ -29,3 +29,48 @@ def test_vary_names_the_origin_once(vary, is_added):
     head = b"HTTP/1.1 200 OK\r\nVary: %b\r\n" % vary
     result = Cors(CorsRule(("https://a.test",))).apply(request(b"GET", b""), head + b"\r\n")
     assert result == head + b"Vary: Origin\r\n" * is_added + b"\r\n"
+
+
+@pytest.mark.parametrize(
+    ("wildcard", "allowed", "others"),
+    [
+        (
+            "https://*.example.com",
+            ["https://a.example.com", "https://a.b-c.example.com"],
+            [
+                "https://example.com",
+                "https://badexample.com",
+                "https://.example.com",
+                "https://a..example.com",
+                "https://*.example.com",
+                "https://a.example.com.example.org",
+                "https://a.example.com:8443",
+                "http://a.example.com",
+                "https://example.org/.example.com",
+                "https://example.org?.example.com",
+                "https://example.org@a.example.com",
+                "https://example.org, https://a.example.com",
+                f"https://{'a.' * 4000}example.com",
+                "null",
+            ],
+        ),
+        (
+            "http://localhost:*",
+            ["http://localhost", "http://localhost:5173"],
+            ["http://localhost:*", "http://localhost:1.example.org", "http://a.localhost:80"],
+        ),
+        ("http://[::1]:*", ["http://[::1]:3000"], ["http://[::2]:3000"]),
+        ("https://*.a.test:*", ["https://b.a.test:1", "https://b.a.test"], ["https://a.test:1"]),
+        ("https://*.a.test:444", ["https://b.a.test:444"], ["https://b.a.test"]),
+    ],
+)
+def test_a_wildcard_stands_for_whole_labels_or_for_a_port(wildcard, allowed, others):
+    cors = Cors(CorsRule((wildcard,), credentials=True))
+    for origin in *allowed, *others:
+        preflight = request(b"OPTIONS", b"Origin: %b\r\n%b" % (origin.encode(), ASKS_FOR_PUT))
+        head = cors.apply(preflight, cors.answer(preflight) + b"\r\n").decode()
+        if origin in allowed:
+            assert f"Allow-Origin: {origin}\r\nAccess-Control-Allow-Credentials: true" in head
+            assert "Allow-Methods: PUT" in head
+        else:
+            assert "Access-Control-Allow" not in head, origin
