@@ -24,6 +24,8 @@ class Forwarding:
         never_redirected: The services that aren't redirected at a limit either, because their
             routes or logins wouldn't work at a region's URL.
         buffering: For each region whose file is known, its routes with how they buffer.
+        service_routes: The routes of each service that has `response_headers` or `cors`, for the
+            responses that the front door makes itself.
     """
 
     modes: Mapping[str, FrontDoorMode] = field(default_factory=dict)
@@ -33,6 +35,7 @@ class Forwarding:
     buffering: Mapping[str, tuple[tuple[Route, Buffering], ...]] = field(default_factory=dict)
     service_pages: Mapping[str, Mapping[int, ErrorPage]] = field(default_factory=dict)
     never_redirected: frozenset[str] = frozenset()
+    service_routes: Mapping[str, tuple[Route, ...]] = field(default_factory=dict)
 
     def mode_of(self, service: str) -> FrontDoorMode:
         return self.modes.get(service, "redirect")

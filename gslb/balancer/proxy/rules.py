@@ -38,6 +38,7 @@ from gslb.balancer.routing.fixed_response import FixedResponse
 from gslb.balancer.routing.location import (
     LocationRewrite,
     location_path,
+    names_paths,
     origins_of,
     remove_server_origin,
     translate_service_name,
@@ -51,6 +52,7 @@ from gslb.balancer.routing.rewrite import (
     is_success,
     own_response_edits,
 )
+from gslb.balancer.routing.route_fields import preflight_edits
 from gslb.balancer.routing.router import Router
 from gslb.balancer.routing.split import TrafficSplitter, is_depleted
 from gslb.balancer.sessions.stickiness import CookieStickiness, RemoteSession
@@ -237,7 +239,8 @@ class Rules:
             yield partial(_check_access, self._access)
         # Browsers send a preflight without credentials, so it must not need a login.
         if config.cors is not None:
-            yield partial(_answer_preflight, self.own_edits)
+            for_all = self._runtime.balancer.response_fields
+            yield partial(_answer_preflight, preflight_edits(for_all, config))
         limits = request_limits(self._runtime.balancer, config)
         if limits.body_bytes_max:
             yield partial(_limit_body, limits)
@@ -310,7 +313,7 @@ class Rules:
             yield _announce_coding
         if route.config.rewrite_location:
             if actions is not None and actions.location is not None:
-                yield partial(_rewrite_location, actions.location)
+                yield partial(_undo_prefix, actions.location)
             elif route.config.forward_host or any(
                 pool.state.pool.auto_host_rewrite for pool in pools
             ):
@@ -491,6 +494,12 @@ def _announce_coding(exchange: HttpExchange, head: bytes) -> bytes:
     if head.startswith(_NOT_MODIFIED):
         return not_modified_head(head, exchange.coding, exchange.header(b"if-none-match") or b"")
     return head
+
+
+def _undo_prefix(location: LocationRewrite, exchange: HttpExchange, head: bytes) -> bytes:
+    if not names_paths(head):
+        return head
+    return _rewrite_location(location, exchange, location.apply_to_cookies(head))
 
 
 def _rewrite_location(location: LocationRewrite, exchange: HttpExchange, head: bytes) -> bytes:

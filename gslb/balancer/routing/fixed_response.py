@@ -32,7 +32,7 @@ _NO_LENGTH = frozenset({204, 304})
 BODY_BYTES_MAX = 65_536
 _PLACEHOLDER = re.compile(r"\{(\w*)\}")
 _match_location = re.compile(
-    r"(?:(https?|\{scheme\})://(\{host\}|[^/?{}]*?)(:[0-9]{1,5})?(?=[/?]|\{(?:path|\d)\}|\Z))?(.*)"
+    r"(?:(https?|\{scheme\})://(\{host\}|[^/?#{}]*?)(:[0-9]{1,5})?(?=[/?#]|\{(?:path|\d)\}|\Z))?(.*)"
 ).fullmatch
 _GROUPS = frozenset("123456789")
 _starts_with_path = re.compile(r"/|\{(?:path|\d)\}").match
@@ -88,8 +88,11 @@ class RedirectLocation:
                 f"{{{name}}} is not allowed there: "
                 "use {scheme}://{host}, {path}, {query} and {1} to {9}"
             )
-        if not is_strict_target("".join(pieces[::2]).encode("utf-8")):
-            raise ValueError(f"{to!r} has characters that are invalid in a URL")
+        # A location may have a fragment (RFC 9110 §10.2.2), whose characters are those of a query.
+        if not is_strict_target("".join(pieces[::2]).replace("#", "?", 1).encode("utf-8")):
+            raise ValueError(
+                f"{to!r} has characters that are invalid in a URL: escape them, as in %20 for a space"
+            )
 
     @property
     def names_host(self) -> bool:
@@ -127,7 +130,7 @@ class RedirectLocation:
         """Return the text for a group that follows this start of the location."""
         if "?" in start:
             return _UNSAFE_IN_QUERY.sub(_escape, group)
-        if self.absolute and start.count("/") == len("//"):
+        if self.absolute and start.count("/") == len("//") and "#" not in start:
             group = "/" + group.removeprefix("/")
         return _UNSAFE_IN_PATH.sub(_escape, group)
 

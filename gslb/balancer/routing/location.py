@@ -1,4 +1,4 @@
-"""Corrects the Location of a response, like `proxy_redirect` in nginx.
+"""Corrects the Location and the cookies of a response, like nginx's `proxy_redirect` and `proxy_cookie_path`.
 
 `remove_server_origin` turns `http://www.example.com:9002/docs/` from a server on port 9002 into `/docs/`.
 `LocationRewrite` undoes `rewrite.prefix` and a change of the Host, and `translate_service_name` the
@@ -20,6 +20,15 @@ from gslb.model.units import host_port
 _LOCATION = re.compile(rb"\nlocation:[ \t]*+((?:https?://[^/\s]++)?)(/[^?#\r]*+)", re.IGNORECASE)
 
 _ORIGIN = re.compile(rb"\nlocation:[ \t]*+(https?://[^/?#\s]++)(?=[/?#\r])", re.IGNORECASE)
+
+# The groups are a Set-Cookie line up to the value of its last Path, which is the one that counts
+# (RFC 6265 §5.3), and that value. Browsers ignore one that doesn't begin with a slash.
+_COOKIE_PATH = re.compile(
+    rb"(\n(?i:set-cookie):[^\r\n]*;[ \t]*+(?i:path)[ \t]*+=[ \t]*+)([^;\s]*+)"
+)
+
+# Whether a head has anything for a LocationRewrite. Most have not, and need only this one search.
+names_paths = re.compile(rb"\n(?i:location|set-cookie):").search
 
 _DEFAULT_PORTS = {"http": ":80", "https": ":443"}
 
@@ -77,6 +86,24 @@ class LocationRewrite:
         if path is None or path.startswith(_HOST_MARKS):
             return head
         return head[:start] + path.encode("latin-1") + head[match.end() :]
+
+    def apply_to_cookies(self, head: bytes) -> bytes:
+        """Correct the Path of each cookie that a browser wouldn't send back to the server."""
+        return _COOKIE_PATH.sub(self._with_client_path, head)
+
+    def _with_client_path(self, cookie: re.Match[bytes]) -> bytes:
+        path = cookie[2].decode("latin-1")
+        folder = path.removesuffix("/") + "/"
+        # A path at or above the route's, such as `/`, works. Other routes may need that cookie, too.
+        if not path.startswith("/") or self._client_prefix.startswith(folder):
+            return cookie[0]
+        if self._server_prefix.startswith(folder):
+            new_path: str | None = self._client_prefix.rstrip("/") or "/"
+        else:
+            new_path = self._client_path(path)
+        if new_path is None or ";" in new_path:
+            return cookie[0]
+        return cookie[1] + new_path.encode("latin-1")
 
     def _client_path(self, path: str) -> str | None:
         """Return the path by which clients reach a path of the server, if there is one."""

@@ -41,6 +41,7 @@ from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.routing.location import has_mark, without_mark
 from gslb.balancer.routing.rewrite import own_response_edits
+from gslb.balancer.routing.route_fields import route_edit
 from gslb.balancer.routing.router import Router
 from gslb.balancer.sessions.session import forget_verified
 from gslb.common.telemetry import Counters
@@ -84,6 +85,7 @@ class ForwardingProxy(Proxy):
         world: The current Plan and Status.
         redirects: The steering decisions, which it shares with the front door.
         limit: Limits the rate of forwarded requests.
+        edit_for_route: Gives the front door's own responses the fields of a service's route.
         cells: The worker's counters.
         over_limit: The indexes of the counters for requests over that limit, by their outcome.
     """
@@ -103,6 +105,7 @@ class ForwardingProxy(Proxy):
         """Create the proxy inside a running event loop. See Proxy and `steer` for the arguments."""
         self.limit = ForwardLimit(world.plan.forwarding.max_rate)
         self.world = World(world.plan, Status())
+        self.edit_for_route = route_edit(world.plan)
         # The regions that are down, except those that an override has forced down.
         self._down_regions: set[str] = set()
         super().__init__(
@@ -127,6 +130,7 @@ class ForwardingProxy(Proxy):
 
         if new is not old:
             forget_verified()
+            self.edit_for_route = route_edit(new)
             self.meter.configure(_with_balancer(new))
 
         # With hundreds of pools, comparing is much faster than configuring.
@@ -286,6 +290,10 @@ class ForwardingRules(Rules):
         steps = cast("tuple[Step, ...]", (self._admit, self._steer, self._sign))
         checks = steps[:1]
         self._no_route = self._not_found(checks)
+        forwarding = self._proxy.world.plan.forwarding
+        own_steps = dict.fromkeys(
+            map(Forwarding.pool_of, forwarding.service_routes), (self._add_route_fields,)
+        )
         self._routes = {
             route.pool: CompiledRoute(
                 route,
@@ -294,6 +302,7 @@ class ForwardingRules(Rules):
                 checks=checks,
                 steps=steps,
                 shedding_steps=steps,
+                own_response_steps=own_steps.get(route.pool, ()),
             )
             for route in balancer.routes
         }
@@ -332,6 +341,10 @@ class ForwardingRules(Rules):
         return self._proxy.redirects.service_host(exchange.host.encode())
 
     # Steps
+
+    def _add_route_fields(self, exchange: HttpExchange, head: bytes) -> bytes:
+        edit = self._proxy.edit_for_route
+        return head if edit is None else edit(head, exchange.variables())
 
     def _admit(self, exchange: ForwardedExchange) -> Verdict | None:
         """Redirect or refuse a request that isn't to be forwarded."""

@@ -358,7 +358,8 @@ def _host_template(plan: Plan, service: Service) -> ServiceHost:
     has_cookies = service.name in plan.session_cookies
 
     plain_schemes: tuple[bytes, ...] = (b"http",) if http_regions else (b"http", b"https")
-    if mode == "proxy" or has_cookies or any_path or keeps_scheme:
+    has_fields = service.name in plan.forwarding.service_routes
+    if mode == "proxy" or has_cookies or any_path or keeps_scheme or has_fields:
         plain_schemes = ()
     return ServiceHost(
         service.name,

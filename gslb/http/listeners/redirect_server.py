@@ -52,11 +52,13 @@ class RedirectServer(HttpServer, ABC):
         self.region = ""  # for the variable of this name
         # This applies `response_headers` to a complete response.
         self.edit_response: Callable[[bytes, RequestVariables], bytes] | None = None
+        # This then applies those of the request's route, and its `cors`.
+        self.edit_for_route: Callable[[bytes, RequestVariables], bytes] | None = None
         self._sweep()
 
     @property
     def needs_variables(self) -> bool:
-        """Whether responses are edited, or the access log has variables."""
+        """Whether all responses are edited, or the access log has variables."""
         log = self.access_log
         return self.edit_response is not None or (log is not None and log.lines.has_variables)
 
@@ -155,7 +157,7 @@ class RedirectConnection(HttpConnection, ABC):
             self._answer_error(error, client, _request(head, data, client), head.specials)
             return
         details = None
-        if self.runtime.needs_variables:
+        if self.runtime.needs_variables or self.runtime.edit_for_route:
             received = _request(head, data, client)
             response, details = self._edited(response, Details(tries=0), received, head.specials)
         if head.target != WELL_KNOWN:
@@ -183,7 +185,7 @@ class RedirectConnection(HttpConnection, ABC):
     ) -> tuple[bytes, Details]:
         """Apply `response_headers` to a response, and add the log's variables to `details`."""
         runtime = self.runtime
-        if not runtime.needs_variables:
+        if not (runtime.needs_variables or runtime.edit_for_route):
             return response, details
 
         variables = RequestVariables(
@@ -194,6 +196,8 @@ class RedirectConnection(HttpConnection, ABC):
         )
         if runtime.edit_response is not None:
             response = runtime.edit_response(response, variables)
+        if runtime.edit_for_route is not None:
+            response = runtime.edit_for_route(response, variables)
         if runtime.access_log is not None:
             details = runtime.access_log.lines.with_variables(details, variables)
         return response, details

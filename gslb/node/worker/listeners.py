@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from gslb.balancer.routing.rewrite import own_response_edits
+from gslb.balancer.routing.route_fields import route_edit
 from gslb.common.keepalive import enable_keepalive
 from gslb.common.request_logs.request_log import RequestLog
 from gslb.errors import TlsError
@@ -187,6 +188,7 @@ class Listeners:
                 redirect.region = balancer.region
                 edits = own_response_edits(balancer.response_fields)
                 redirect.edit_response = edits.apply_to_message if edits is not None else None
+                redirect.edit_for_route = route_edit(plan)
 
     def log_to(self, log: RequestLog[AccessLines, AccessRecord] | None) -> None:
         """Set the access log of the redirects to HTTPS."""

@@ -1,4 +1,4 @@
-"""What a web site needs of its routes: CORS, groups in redirects, `when`, and error pages."""
+"""What a web site needs of its routes: CORS, redirects, cookies, `when`, and error pages."""
 
 import pytest
 
@@ -95,6 +95,17 @@ async def test_a_preflight_gets_the_route_of_the_method_that_it_announces(region
     assert len(region.server.heads) == 1
 
 
+async def test_a_preflight_gets_the_headers_of_its_route_but_keeps_its_own(region):
+    private = "Access-Control-Allow-Private-Network"
+    rules = {"set": {private: "true", "Vary": "Cookie"}, "remove": ["Access-Control-Allow-Methods"]}
+    await region.run(route("/*", cors=CORS, response_headers=rules))
+    reply = await region.ask("/", PREFLIGHT, method="OPTIONS")
+    assert (
+        cors_of(reply).items() >= {"allow-private-network": "true", "allow-methods": "PUT"}.items()
+    )
+    assert reply.fields["vary"].lower() == ", ".join(PREFLIGHT)
+
+
 async def test_a_page_can_read_the_responses_of_gslb(region):
     teapot = {"match": {"path": "/tea"}, "respond": {"status": 418, "body": "a"}, "cors": CORS}
     await region.run(teapot, route("/*", cors=CORS, allow=["10.0.0.0/8"]))
@@ -104,10 +115,13 @@ async def test_a_page_can_read_the_responses_of_gslb(region):
     assert await region.status("/", PREFLIGHT, method="OPTIONS") == 403
 
 
-@pytest.mark.parametrize("written", ["HTTPS://App.Example.com:443/", "capacitor://localhost"])
+@pytest.mark.parametrize(
+    "written",
+    ["HTTPS://App.Example.com:443/", "HTTPS://*.Example.com:443/", "capacitor://localhost"],
+)
 async def test_origins_are_compared_as_browsers_write_them(region, written):
     await region.run(route("/*", cors={"origins": written}))
-    origin = APP if "App" in written else written
+    origin = APP if "Example" in written else written
     assert cors_of(await region.ask("/", {"origin": origin})) == {"allow-origin": origin}
 
 
@@ -117,7 +131,13 @@ async def test_origins_are_compared_as_browsers_write_them(region, written):
         ({"origins": ["*"], "credentials": True}, "any site read the data"),
         ({"origins": ["*", APP]}, "includes all other"),
         ({"origins": ["null"]}, "any site can send"),
-        ({"origins": ["https://*.example.com"]}, "list each origin"),
+        ({"origins": ["https://*example.com"]}, "only for the first labels"),
+        ({"origins": ["https://a.*.example.com"]}, "only for the first labels"),
+        ({"origins": ["https://a.example.com:443:*"]}, "only for the first labels"),
+        ({"origins": ["https://*.192.0.2.1"]}, "only for the first labels"),
+        ({"origins": ["https://*"]}, "only for the first labels"),
+        ({"origins": ["https://*.com"]}, "sites of strangers"),
+        ({"origins": ["https://*.com.:*"]}, "sites of strangers"),
         ({"origins": [f"{APP}/shop"]}, "more than scheme, host and port"),
         ({"origins": ["app.example.com"]}, "not an http or https URL"),
     ],
@@ -148,6 +168,11 @@ def moved(regex, to):
         ("/blog(x?)(.*)", f"{APP}{{1}}{{2}}", "/blog@example.org", f"{APP}/@example.org"),
         ("/blog(.*)", "{1}", "/blog//example.org", "/example.org"),
         ("/blog/(.*)", "/{1}", "/%62log/%5cexample.org", "/%5Cexample.org"),
+        ("/(faq)", "/help#{1}", "/faq", "/help#faq"),
+        ("/(.*)", f"{APP}#/{{1}}", "/login", f"{APP}#/login"),
+        ("/(.*)", f"{APP}#{{1}}", "/login", f"{APP}#login"),
+        ("/a", "/help?{query}#faq", "/a", "/help#faq"),
+        ("/a", "/help?{query}#faq", "/a?b=1", "/help?b=1#faq"),
         ("/find/(.*)", "/search?q={1}", "/find/a&admin=1+2", "/search?q=a%26admin%3D1%2B2"),
     ],
 )
@@ -168,6 +193,29 @@ async def test_a_group_stays_in_its_part_of_the_location(region, regex, to, path
 async def test_a_group_that_is_missing_or_in_the_host_is_refused(region, path, to, message):
     with pytest.raises(ConfigError, match=message):
         await region.run({"match": {"path": path}, "redirect": {"to": to}}, route("/*"))
+
+
+@pytest.mark.parametrize(
+    ("to", "message"),
+    [
+        ("/a#b#c", "invalid in a URL"),
+        ("#a", "start it with"),
+        ("{path}#a", "URL that was requested"),
+    ],
+)
+async def test_a_fragment_that_is_invalid_or_would_loop_is_refused(region, to, message):
+    with pytest.raises(ConfigError, match=message):
+        await region.run(moved("/a", to), route("/*"))
+
+
+# Cookies
+
+
+@pytest.mark.parametrize(("is_on", "path"), [(True, "/app/admin"), (False, "/admin")])
+async def test_the_cookie_of_an_application_below_a_path_is_corrected(region, is_on, path):
+    below = route("/app/*", rewrite={"prefix": "/"}, rewrite_location=is_on)
+    await region.run(below, reply=response(200, "Set-Cookie: s=1; Path=/admin"))
+    assert (await region.ask("/app/admin/login")).fields["set-cookie"] == f"s=1; Path={path}"
 
 
 # `when: success`

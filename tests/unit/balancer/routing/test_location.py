@@ -130,3 +130,36 @@ def test_a_marked_request_that_is_sent_back_again_is_in_a_loop(location):
 
 def test_a_marked_request_that_is_sent_elsewhere_is_in_no_loop():
     assert translated("https://app.test/b", target=b"/a?gslb=proxy") == ("/b", False)
+
+
+@pytest.mark.parametrize(
+    ("route_path", "prefix", "cookie", "expected"),
+    [
+        ("/app/*", "/", "s=1; Path=/admin; HttpOnly", "s=1; Path=/app/admin; HttpOnly"),
+        ("/app/*", "/", "s=1;path = /admin/", "s=1;path = /app/admin/"),
+        ("/app/*", "/", "s=1; Path=/apple", "s=1; Path=/app/apple"),
+        ("/app/*", "/", "s=1; Path=/a; Path=/b", "s=1; Path=/a; Path=/app/b"),
+        ("/*", "/shop/", "s=1; Path=/shop", "s=1; Path=/"),
+        ("/*", "/shop/", "s=1; Path=/shop/cart", "s=1; Path=/cart"),
+        ("/a/*", "/shop/v2/", "s=1; Path=/shop", "s=1; Path=/a"),
+        ("/a", "/b", "s=1; Path=/b/", "s=1; Path=/a"),
+        # The browser sends these already.
+        ("/app/*", "/", "__Host-s=1; Path=/; Secure", None),
+        ("/app/*", "/", "s=1; Path=/app", None),
+        ("/app/*", "/", "s=1; Path=/app/admin", None),
+        ("/a/b/*", "/", "s=1; Path=/a", None),
+        ("/app/*", "/app/v2/", "s=1; Path=/app", None),
+        ("/app/*", "/", "s=1", None),
+        ("/app/*", "/", "s=1; Path=admin", None),
+        ("/app/*", "/", "s=1; Path=/admin; Path=", None),
+        # These aren't paths that the route leads to.
+        ("/*", "/shop/", "s=1; Path=/shopping", None),
+        ("/app/*", "/", "Path=/admin", None),
+        ("/app/*", "/", "s=Path=/admin; X-Path=/admin", None),
+        ("/a;b/*", "/", "s=1; Path=/admin", None),
+    ],
+)
+def test_a_cookie_gets_the_path_at_which_the_browser_sends_it(route_path, prefix, cookie, expected):
+    head = "HTTP/1.1 200 OK\r\nSet-Cookie: {0}\r\nX: a; Path=/b\r\nset-cookie:{0}\r\n\r\n".format
+    result = LocationRewrite(route_path, prefix).apply_to_cookies(head(cookie).encode())
+    assert result.decode() == head(expected or cookie)

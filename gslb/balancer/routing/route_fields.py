@@ -1,0 +1,93 @@
+"""Gives a route's `response_headers` and `cors` to responses that are made before any route is run.
+
+These are the redirects to HTTPS, and the redirects and errors of a front door. A browser may never get
+another response for the service's name, and it applies CORS to each redirect (Fetch Standard §4.4).
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+
+from gslb.balancer.routing.cors import PREFLIGHT_FIELDS, Cors, choose_for_cors
+from gslb.balancer.routing.rewrite import (
+    HeaderEdits,
+    for_any_status,
+    own_response_edits,
+    without_fields,
+)
+from gslb.balancer.routing.router import Router
+from gslb.common.reuse import OnDemand
+from gslb.http.forwarding import split_message
+from gslb.http.request import host_name
+from gslb.http.variables import RequestVariables
+from gslb.model import HeadEdits, Plan, Route
+
+# It gets a whole response or its head, and the request.
+type ResponseEdit = Callable[[bytes, RequestVariables], bytes]
+
+_ONLY_WITH_TLS = ("strict-transport-security",)  # RFC 6797 §7.2
+
+
+def preflight_edits(for_all: HeadEdits | None, route: Route) -> HeaderEdits | None:
+    """Compile the edits for the response to a preflight."""
+    own = for_any_status(route.response_fields)
+    return own_response_edits(for_all, own and without_fields(own, PREFLIGHT_FIELDS))
+
+
+def route_edit(plan: Plan) -> ResponseEdit | None:
+    """Return the edit for a region's or an edge's Plan, or None if no route would change anything."""
+    balancer = plan.balancer
+    if balancer is not None and balancer.region:
+        has_fields = any(route.response_fields or route.cors for route in balancer.routes)
+        return _RoutesEdit({"": balancer.routes}, lambda _: "") if has_fields else None
+    routes = plan.forwarding.service_routes
+    return _RoutesEdit(routes, plan.service_of) if routes else None
+
+
+class _RouteFields:
+    """The compiled `response_headers` and `cors` of one route."""
+
+    __slots__ = ("cors", "edits")
+
+    def __init__(self, route: Route) -> None:
+        own = for_any_status(route.response_fields)
+        self.cors = route.cors and Cors(route.cors)
+        self.edits = {
+            b"https": own_response_edits(own),
+            b"http": own_response_edits(own and without_fields(own, _ONLY_WITH_TLS)),
+        }
+
+
+class _RoutesEdit:
+    """A ResponseEdit. It compiles a route only when a request needs it.
+
+    Args:
+        groups: Lists of routes, by any name.
+        group_of: Returns that name for a host name.
+    """
+
+    def __init__(
+        self, groups: Mapping[str, Sequence[Route]], group_of: Callable[[str], str]
+    ) -> None:
+        self._groups = groups
+        self._group_of = group_of
+        self._routers = OnDemand(partial(_router, groups))
+
+    def __call__(self, response: bytes, request: RequestVariables) -> bytes:
+        # An unreadable request has no host.
+        if (
+            not request.host
+            or (group := self._group_of(host_name(request.host))) not in self._groups
+        ):
+            return response
+        route = choose_for_cors(self._routers[group], request)
+        if route is None:
+            return response
+        head, body = split_message(response)
+        if edits := route.edits[request.scheme]:
+            head = edits.apply(head, request)
+        return (route.cors.apply(request, head) if route.cors else head) + body
+
+
+def _router(groups: Mapping[str, Sequence[Route]], name: str) -> Router[_RouteFields]:
+    routes = groups[name]
+    return Router(routes, OnDemand[int, _RouteFields](lambda index: _RouteFields(routes[index])))

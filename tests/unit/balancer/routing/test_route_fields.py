@@ -1,0 +1,46 @@
+"""Which route's fields a redirect gets. test_proxy_service_fields.py has whole requests."""
+
+import pytest
+
+from gslb.balancer.routing.route_fields import route_edit
+from gslb.config.compile.plan import compile_plan
+from gslb.http.request import Request
+from gslb.http.variables import RequestVariables
+from tests.support.config.guarded_files import WWW, config_of, files, site, to
+
+REDIRECT = b"HTTP/1.1 302 Found\r\n%b\r\nbody"
+ALIAS = "shop.example.org"
+
+
+def marked(name, **keys):
+    return {"response_headers": {"set": {"X-Of": name}, **keys}}
+
+
+def edit_at(region, http):
+    services = {WWW: {"aliases": [ALIAS]}, "*.example.com": {"http": site(**marked("wildcard"))}}
+    config = config_of(files(http, site(), services=services))
+    door = config.edge.frontdoor.model_copy(update={"listen": config.balancers["west"].listen})
+    edge = config.edge.model_copy(update={"frontdoor": door})
+    return route_edit(compile_plan(config.model_copy(update={"edge": edge}), region=region))
+
+
+@pytest.mark.parametrize("region", ["west", None], ids=["region", "edge"])
+def test_a_response_gets_the_fields_of_the_route_of_its_request(region):
+    routes = (
+        to(host=ALIAS, path="/a") | marked("alias"),
+        to(path="/b") | marked("b", when="success"),
+    )
+    edit = edit_at(region, site(*routes, **marked("service")))
+    expected = {
+        (WWW, "/a"): b"X-Of: service\r\n",
+        (f"{ALIAS}:443", "/a"): b"X-Of: alias\r\n",
+        (ALIAS, "/b"): b"X-Of: service\r\n",
+        ("other.example.com", "/"): b"X-Of: wildcard\r\n",
+        ("api.example.com", "/"): b"",
+        ("example.net", "/"): b"",
+        ("", "\xff unreadable"): b"",
+    }
+    for (host, target), fields in expected.items():
+        request = Request(b"GET", host, target.encode(), b"", b"192.0.2.1")
+        variables = RequestVariables(request, has_tls=True, request_id=b"", region="")
+        assert edit(REDIRECT % b"", variables) == REDIRECT % fields, host
