@@ -6,6 +6,9 @@ from http import HTTPStatus
 from gslb.health.check import ProbeReply, Result
 from gslb.health.checks.http import HttpCheck
 from gslb.http.forwarding import SUBREQUEST_FIELDS
+from gslb.http.request import Request
+from gslb.http.variables import HeaderTemplate, RequestVariables
+from gslb.model import ForwardAuth
 
 # A documentation address (RFC 5737), which is in no network that may skip the login.
 CLIENT = "203.0.113.7"
@@ -32,8 +35,18 @@ class AnonymousRequest(HttpCheck):
         return Result(has_verdict, f"status {reply.status}", excerpt)
 
 
-def anonymous_fields(method: str, scheme: str, host: str, target: str) -> tuple[str, ...]:
+def anonymous_fields(
+    auth: ForwardAuth, region: str, method: str, scheme: str, host: str, target: str
+) -> tuple[str, ...]:
     """Return the `headers` that describe such a request."""
-    values = method, scheme, host, target, CLIENT, CLIENT
-    lines = (f"{name}: {value}" for name, value in zip(SUBREQUEST_FIELDS, values, strict=True))
-    return f"User-Agent: {USER_AGENT}", *lines
+    values = USER_AGENT, method, scheme, host, target, CLIENT, CLIENT
+    fields = zip(("User-Agent", *SUBREQUEST_FIELDS), values, strict=True)
+    lines = {name.lower(): f"{name}: {value}" for name, value in fields}
+    request = Request(method.encode(), host, target.encode(), b"", CLIENT.encode())
+    variables = RequestVariables(
+        request, has_tls=scheme == "https", request_id=USER_AGENT.encode(), region=region
+    )
+    for name, template in auth.subrequest_headers:
+        if value := HeaderTemplate(template).of(variables):
+            lines[name.lower()] = f"{name}: {value.decode('latin-1')}"
+    return tuple(lines.values())

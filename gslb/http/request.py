@@ -77,6 +77,10 @@ class Request:
         """Return the address for access rules. It is empty or 0.0.0.0 if the client is unknown."""
         return self.address
 
+    def verified_user(self) -> bytes:
+        """Return the name of the user whose password has been accepted, or b""."""
+        return b""
+
     def query(self, name: bytes) -> bytes | None:
         """Return the first value of a query parameter, not decoded, or None."""
         query = b"&" + self.target.partition(b"?")[2]

@@ -5,7 +5,8 @@ redirects. `{header:NAME}`, `{cookie:NAME}` and `{query:NAME}` are written like 
 """
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from operator import attrgetter
 from string import Formatter
 
@@ -24,14 +25,20 @@ class RequestVariables(Request):
         scheme: `http` or `https`, as the client has used it.
         request_id: The value of X-Request-Id.
         region: The name of this region; empty at an edge.
+        source: The request from which this was made.
     """
 
-    __slots__ = ("region", "request_id", "scheme")
+    __slots__ = ("region", "request_id", "scheme", "source")
 
     def __init__(self, request: Request, *, has_tls: bool, request_id: bytes, region: str) -> None:
-        super().__init__(
-            request.method, request.host, request.target, request.head, request.address
-        )
+        # This is on the hot path, and a call of `Request.__init__` would take twice as long.
+        self.source = request
+        self.method = request.method
+        self.host = request.host
+        self.target = request.target
+        self.head = request.head
+        self.address = request.address
+        self.listener = ""
         self.scheme = b"https" if has_tls else b"http"
         self.request_id = request_id
         self.region = region
@@ -49,6 +56,7 @@ _PLAIN: dict[str, _Lookup] = {
     "query": lambda request: request.target.partition(b"?")[2],
     "request_id": attrgetter("request_id"),
     "region": lambda request: request.region.encode(),
+    "user": lambda request: request.source.verified_user(),
 }
 _BY_NAME = {
     "header": Request.header,
@@ -97,6 +105,9 @@ class HeaderTemplate:
             if kind is not None:
                 self._parts.append(compile_variable(f"{kind}:{name}" if name else kind))
 
+        if _PLAIN["user"] in self._parts:
+            self._parts = [partial(_if_logged_in, self._parts)]
+
         literals = [part for part in self._parts if isinstance(part, bytes)]
         self.constant = b"".join(literals) if len(literals) == len(self._parts) else None
 
@@ -108,11 +119,28 @@ class HeaderTemplate:
         return value.translate(_CONTROL_TO_SPACE).strip(b" ")
 
 
-def header_variables(template: str) -> Iterator[tuple[str, str]]:
-    """Yield the kind and the name of each variable in a valid template that reads a header."""
+def _if_logged_in(parts: Iterable[bytes | _Lookup], request: RequestVariables) -> bytes:
+    """Join the parts of a value with `{user}`. A server could take `@example.com` alone for a user."""
+    if not request.source.verified_user():
+        return b""
+    return b"".join([part if isinstance(part, bytes) else part(request) or b"" for part in parts])
+
+
+def variables_in(template: str) -> Iterator[tuple[str, str]]:
+    """Yield the kind and the name, which may be "", of each variable in a valid template."""
     for _, kind, name, _ in Formatter().parse(template):
-        if name and kind in ("header", "client_header"):
-            yield kind, name
+        if kind is not None:
+            yield kind, name or ""
+
+
+def header_variables(template: str) -> Iterator[tuple[str, str]]:
+    """Like `variables_in`, but only those that read a header."""
+    return (one for one in variables_in(template) if one[0] in ("header", "client_header"))
+
+
+def names_user(template: str) -> bool:
+    """Return whether a valid template has the variable `{user}`."""
+    return ("user", "") in variables_in(template)
 
 
 def compile_variable(variable: str) -> _Lookup:

@@ -151,8 +151,9 @@ class ForwardAuth:
         pool: The pool that gets the subrequest.
         path: The subrequest's target.
         headers: The fields of a 2xx response that are copied to the request.
-        sign_in: Where a 401 sends a page's GET, or "" to pass the 401 on.
+        sign_in: Where a 401 sends a page's GET, or "" to pass the 401 on. Its query may have variables.
         allow_anonymous: Whether the pool is meant to admit requests without a login.
+        subrequest_headers: Further fields of the subrequest. Their values may have variables.
     """
 
     pool: str
@@ -160,6 +161,7 @@ class ForwardAuth:
     headers: tuple[str, ...] = ()
     sign_in: str = ""
     allow_anonymous: bool = False
+    subrequest_headers: tuple[tuple[str, str], ...] = ()
 
 
 Auth = BasicAuth | ForwardAuth

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("oauth2-proxy
 
 PAGE = (ROOT / "docs/howto/single-sign-on.md").read_text()
 COMMAND, POOL, SERVICE = re.findall(r"```\w[^\n]*\n(.*?)```", PAGE, re.DOTALL)
-SITE = "http://www.example.com"
+ALIAS = "shop.example.org"
 REGIONS = "eu-west", "us-east"
 SECRETS = {"OAUTH2_PROXY_CLIENT_SECRET": "secret", "OAUTH2_PROXY_COOKIE_SECRET": "s" * 32}
 
@@ -32,17 +32,19 @@ class Application(StubHandler):
 
 
 class Browser:
-    """Reaches the site at one port, and keeps its cookies."""
+    """Reaches the site at one port and by one name, and keeps the cookies of that name."""
 
-    def __init__(self, port):
+    def __init__(self, port, host="www.example.com"):
         self.port = port
+        self.host = host
         self.cookies = {}
 
     def get(self, url, **headers):
         parts = urlsplit(url)
         connection = http.client.HTTPConnection("127.0.0.1", parts.port or self.port, timeout=30)
-        headers["Cookie"] = "; ".join(map("=".join, self.cookies.items()))
-        headers["Host"] = parts.netloc or urlsplit(SITE).netloc
+        headers["Host"] = parts.netloc or self.host
+        if headers["Host"] == self.host:
+            headers["Cookie"] = "; ".join(map("=".join, self.cookies.items()))
         with contextlib.closing(connection):
             connection.request("GET", parts._replace(scheme="", netloc="").geturl(), None, headers)
             response = connection.getresponse()
@@ -92,7 +94,9 @@ def test_a_visitor_logs_in_and_stays_logged_in(small, tmp_path):
         key.touch(mode=0o600)
         key.write_text("0123456789abcdef" * 4)
         small.file("gslb.yaml").add("secrets", {"cookie": {"file": key}})
-        small.file("gslb.yaml").set("services", parse(SERVICE)["services"])
+        services = parse(SERVICE)["services"]
+        services["www.example.com"]["aliases"] = [ALIAS]
+        small.file("gslb.yaml").set("services", services)
         stack.enter_context(running(small.cluster(), "edge-1", *REGIONS))
         small.wait_ready()
         for region in REGIONS:
@@ -109,6 +113,7 @@ def test_a_visitor_logs_in_and_stays_logged_in(small, tmp_path):
         target = "/reports/a%20b?from=1&to=%2F2"
         assert browser.visit(target).text.endswith(f" {EMAIL} {target}")
         assert provider.grants == ["authorization_code"]
+        assert Browser(browser.port, ALIAS).visit("/shop").text.endswith(f" {EMAIL} /shop")
 
         browser.port = small.ports["8101"]  # eu-west
         first_cookie = browser.cookies["_oauth2_proxy"]
@@ -126,7 +131,7 @@ def test_a_visitor_logs_in_and_stays_logged_in(small, tmp_path):
         assert "admits everybody" not in small.gslb("status").stdout
         forward = "services/www.example.com/http/auth/forward"
         for wrong in ({"path": "/oauth2/sign_in"}, {"pool": "web"}):
-            small.file("gslb.yaml").set("services", parse(SERVICE)["services"])
+            small.file("gslb.yaml").set("services", services)
             small.file("gslb.yaml").update(forward, **wrong)
             node = f"http://127.0.0.1:{small.ports['9471']}"
             refused = small.gslb("reload", "--node", node, "--accept", "weaker-access")

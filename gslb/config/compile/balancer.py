@@ -154,7 +154,7 @@ def compile_routes(
         hosts_by_section.append(tuple(dict.fromkeys(hosts)))
 
     identities = identity_fields(sections, hosts_by_section)
-    compiled = map(_compile_route, sections, hosts_by_section, identities, strict=True)
+    compiled = map(compile_route, sections, hosts_by_section, identities, strict=True)
     return tuple(chain.from_iterable(compiled))
 
 
@@ -177,9 +177,10 @@ def service_hosts(
 
 
 @once_per_object
-def _compile_route(
+def compile_route(
     route: RouteSection, hosts: tuple[str, ...], identity: tuple[str, ...]
 ) -> list[Route]:
+    """Return a Route for each path, with these `hosts` and these `identity_fields`."""
     match = route.match
     for_path = partial(
         Route,

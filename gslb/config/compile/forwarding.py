@@ -6,13 +6,14 @@ from dataclasses import replace
 from functools import cache
 
 from gslb.balancer.routing.router import RoutesByHost
-from gslb.config.compile.balancer import compile_routes
-from gslb.config.compile.identity_fields import identity_fields
+from gslb.config.compile.balancer import compile_route, compile_routes
+from gslb.config.compile.identity_fields import identity_fields, own_identity_fields
 from gslb.config.compile.region_failover import region_pool, region_server
 from gslb.config.compile.region_names import authorities, direct_addresses
 from gslb.config.schema.cluster import FrontDoorSection
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import BalancerSection
+from gslb.config.schema.service_routes import HttpSection
 from gslb.http.request import host_name
 from gslb.model import (
     Balancer,
@@ -102,7 +103,19 @@ def compile_forwarding(
         buffering,
         service_pages,
         frozenset(_never_redirected(config, modes)),
+        {
+            name: tuple(_service_routes(name, service.http))
+            for name, service in config.services.items()
+            if door.listen and service.http is not None and service.http.edits_responses
+        },
     )
+
+
+def _service_routes(name: str, http: HttpSection) -> Iterator[Route]:
+    """Compile the routes of one service. Those for all its names need no hosts."""
+    for section in filter(None, (*http.routes_for(name), http.no_route(name))):
+        hosts = section.match.hosts
+        yield from compile_route(section, () if name in hosts else hosts, ())
 
 
 def _identity_by_host(
@@ -112,7 +125,7 @@ def _identity_by_host(
     compiled = {
         region: compile_routes(balancer.routes, regions[region], services)
         for region, balancer in config.balancers.items()
-        if any(one.sign_on for one in balancer.routes)
+        if any(map(own_identity_fields, balancer.routes))
     }
     by_host = {region: RoutesByHost(routes) for region, routes in compiled.items()}
     owners = {host: one for name, one in config.services.items() for host in (name, *one.aliases)}
@@ -125,7 +138,7 @@ def _identity_by_host(
             reachable = by_host[region].reachable(host)
             fields[host].update(*(compiled[region][one].identity_fields for one in reachable))
         # These count even if no region has a balancer of gslb.
-        if owner.http and owner.http.has_sign_on and compiled.keys().isdisjoint(owner.regions):
+        if owner.http and owner.http.names_users and compiled.keys().isdisjoint(owner.regions):
             own = owner.http.routes_for(host)
             fields[host].update(*identity_fields(own, [one.match.hosts for one in own]))
     return fields

@@ -90,7 +90,10 @@ class Demands:
 
 def _deciding_part(auth: Auth) -> Auth:
     """Leave out the settings of a login that don't decide who passes."""
-    return auth if isinstance(auth, BasicAuth) else ForwardAuth(auth.pool, auth.path)
+    if isinstance(auth, BasicAuth):
+        return auth
+    fields = tuple(sorted((name.lower(), value) for name, value in auth.subrequest_headers))
+    return ForwardAuth(auth.pool, auth.path, subrequest_headers=fields)
 
 
 @dataclass(frozen=True, slots=True)

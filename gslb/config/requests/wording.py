@@ -53,9 +53,10 @@ def describe_login(auth: Auth, *, in_detail: bool = False) -> str:
     """Return the kind of a login, and with `in_detail` also its file or its pool."""
     if isinstance(auth, BasicAuth):
         return f"a password from {PurePath(auth.file).name}" if in_detail else "a password"
-    return (
-        f"single sign-on at {auth.pool} {shown_url(auth.path)}" if in_detail else "single sign-on"
-    )
+    if not in_detail:
+        return "single sign-on"
+    names = " ".join(name for name, _ in auth.subrequest_headers)  # their values may be secrets
+    return f"single sign-on at {auth.pool} {shown_url(auth.path)}" + (names and f" (sent {names})")
 
 
 def describe_demands(demands: Demands, *, in_detail: bool = False) -> str:

@@ -7,9 +7,14 @@ from annotated_types import MaxLen
 from pydantic import AfterValidator, Field, Strict, model_validator
 
 from gslb.balancer.routing.rewrite import UNTOUCHABLE_REQUEST, canonical
+from gslb.balancer.routing.sign_in import SIGN_IN_VARIABLES, VARIABLE
+from gslb.config.schema.fields import Fields
+from gslb.config.schema.plugins import refusal_at
+from gslb.http.forwarding import SUBREQUEST_FIELDS
+from gslb.http.variables import variables_in
 from gslb.model import Auth, BasicAuth, ForwardAuth
-from gslb.model.keys import Hint, Section, WrittenAs, fitting, or_keyword, refusal
-from gslb.model.types import FieldName, FilePath, Name
+from gslb.model.keys import Hint, Section, WrittenAs, check_length, fitting, or_keyword, refusal
+from gslb.model.types import URL_MAX, FieldName, FilePath, Name
 
 HEADERS_MAX = 32
 
@@ -20,6 +25,7 @@ _is_target = re.compile(_TARGET, re.ASCII).fullmatch
 _is_location = re.compile(f"(?!//){_TARGET}|{_ORIGIN}(?:{_TARGET})?", re.ASCII).fullmatch
 # Without the client's Cookie, no login could work.
 _NOT_COPIED = UNTOUCHABLE_REQUEST | {"cookie", "set-cookie", "x-gslb-hop", "x-gslb-probe"}
+_NOT_SET = _NOT_COPIED | {name.lower() for name in SUBREQUEST_FIELDS}
 
 
 def _copied_field(name: str) -> str:
@@ -31,12 +37,40 @@ def _copied_field(name: str) -> str:
     return name
 
 
-def _without_rd(location: str) -> str:
-    if re.search("[?&]rd=", location):
+def _validate_sign_in(text: str) -> str:
+    check_length(text, URL_MAX)
+    start, mark, query = text.partition("?")
+    if "{" in start:
+        remedy = "for a page on the same host, write only its path, such as /oauth2/start"
+        raise refusal("only its query can have variables", remedy)
+    literal, variable_count = VARIABLE.subn("x", query)
+    if unknown := re.search(r"\{[^{}]{0,64}\}", literal):
+        known = ", ".join(f"{{{name}}}" for name in SIGN_IN_VARIABLES)
+        raise refusal(f"{unknown[0]} is not allowed there", f"use {known}")
+    if not _is_location(start + mark + literal):
+        raise refusal(f"{text!r} is neither a path nor a URL", "write one such as /oauth2/start")
+    if found := re.search(r"(?i:/|%2f|%5c)(\{(?:target|path)\})", query):
+        message = f"{found[1]} begins with a slash, and after another one it could name any site"
+        raise refusal(message, f"write {found[1]} instead of {found[0]}")
+    if not variable_count and re.search("[?&]rd=", text):
         raise refusal(
             "it has the parameter rd", "leave that out: gslb adds it, with the original URL"
         )
-    return location
+    return text
+
+
+def _validate_subrequest_headers(fields: dict[str, str]) -> dict[str, str]:
+    for name, template in fields.items():
+        if canonical(name.encode()).decode() in _NOT_SET:
+            raise refusal_at((name,), f"{name} can't be set in the subrequest", "leave it out")
+        for kind, field in variables_in(template):
+            if kind == "user":
+                raise refusal_at((name,), "{user} isn't known before the login", "leave it out")
+            if kind == "header":
+                message = f"{{header:{field}}} is whatever the client sends"
+                remedy = f"write {{client_header:{field}}} if you mean the client's value"
+                raise refusal_at((name,), message, remedy)
+    return fields
 
 
 _Path = Annotated[
@@ -44,12 +78,7 @@ _Path = Annotated[
     Hint("path"),
     fitting(_is_target, "is not a path", "write one such as /oauth2/auth, which may have a query"),
 ]
-_SignIn = Annotated[
-    str,
-    Hint("path or URL"),
-    fitting(_is_location, "is neither a path nor a URL", "write one such as /oauth2/start"),
-    AfterValidator(_without_rd),
-]
+_SignIn = Annotated[str, Hint("path or URL"), AfterValidator(_validate_sign_in)]
 _CopiedField = Annotated[FieldName, AfterValidator(_copied_field)]
 
 
@@ -73,7 +102,13 @@ class ForwardAuthSection(Section):
     )
     sign_in: _SignIn | None = Field(
         None,
-        description="where a 401 sends the GET of a page, with the original URL in the parameter `rd`",
+        description=(
+            "where a 401 sends the GET of a page; it gets the original URL in the parameter `rd`, "
+            "unless its query has variables, as in `?url={scheme}://{host}{target}`"
+        ),
+    )
+    subrequest_headers: Annotated[Fields, AfterValidator(_validate_subrequest_headers)] = Field(
+        {}, description="further header fields of the subrequest; they replace the client's"
     )
     allow_anonymous: bool = Field(
         False,
@@ -82,7 +117,12 @@ class ForwardAuthSection(Section):
 
     def rule(self) -> ForwardAuth:
         return ForwardAuth(
-            self.pool, self.path, self.headers, self.sign_in or "", self.allow_anonymous
+            self.pool,
+            self.path,
+            self.headers,
+            self.sign_in or "",
+            self.allow_anonymous,
+            tuple(self.subrequest_headers.items()),
         )
 
 

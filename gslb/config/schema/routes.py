@@ -1,10 +1,10 @@
 """The schema of routes: what happens to the requests that they match."""
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import lru_cache
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import AfterValidator, Field, PlainValidator, Strict, model_validator
@@ -12,10 +12,10 @@ from pydantic import AfterValidator, Field, PlainValidator, Strict, model_valida
 from gslb.balancer.request_key import KINDS, parse_key
 from gslb.balancer.routing.fixed_response import BODILESS, BODY_BYTES_MAX, RedirectLocation
 from gslb.balancer.routing.rewrite import (
+    CREDENTIALS,
     FORWARDING,
     UNTOUCHABLE_REQUEST,
     UNTOUCHABLE_RESPONSE,
-    canonical,
     parse_substitute,
 )
 from gslb.balancer.routing.split import POOLS_MAX
@@ -23,11 +23,12 @@ from gslb.common.patterns import count_groups
 from gslb.config.schema.auth import AuthKey, ForwardAuthSection
 from gslb.config.schema.cors import Cors
 from gslb.config.schema.error_pages import ErrorPages
+from gslb.config.schema.fields import FIELDS_MAX, Fields, FieldValue, check_editable
 from gslb.config.schema.limits import LIMITS_MAX
-from gslb.config.schema.match import MatchSection, field_value, plain_path, regex
-from gslb.config.schema.plugins import KeyPath, refusal_at, suggest
+from gslb.config.schema.match import MatchSection, plain_path, regex
+from gslb.config.schema.plugins import KeyPath, refusal_at
 from gslb.http.request_head import HOST, is_strict_target
-from gslb.http.variables import VARIABLES, ForgeableVariable, HeaderTemplate, UnknownVariable
+from gslb.http.variables import names_user
 from gslb.model import (
     AccessPolicy,
     AccessRule,
@@ -45,7 +46,6 @@ from gslb.model.keys import Hint, Section, WrittenAs, check_length, refusal
 from gslb.model.routes import BodySize
 from gslb.model.types import URL_MAX, FieldName, GuardedPaths, Name, Networks
 
-FIELDS_MAX = 32
 NETWORK_SETS_KEPT = 64
 WEIGHT_MAX = 10_000
 DESTINATIONS = ("pool", "pools", "redirect", "respond")
@@ -65,29 +65,6 @@ KEYS_FOR_POOL_ROUTES = (
 )
 
 
-def _validate_template(value: object) -> str:
-    text = field_value(value)
-    braces = "write {{ and }} for literal braces"
-    try:
-        HeaderTemplate(text)
-    except UnknownVariable as error:
-        raise refusal(str(error), f"{suggest(error.name, VARIABLES)}; {braces}") from None
-    except ForgeableVariable as error:
-        remedy = "let the server read the headers Client-Cert and Client-Cert-Subject"
-        raise refusal(str(error), remedy) from None
-    except ValueError:
-        raise refusal("a brace in this value has no partner", braces) from None
-    return text
-
-
-FieldValue = Annotated[str, PlainValidator(field_value), WrittenAs(str), Hint("text")]
-FieldTemplate = Annotated[
-    str,
-    PlainValidator(_validate_template),
-    WrittenAs(str),
-    Hint("text with [variables](routing.md#variables)"),
-]
-Fields = Annotated[dict[FieldName, FieldTemplate], MaxLen(FIELDS_MAX)]
 Pattern = Annotated[str, PlainValidator(regex), WrittenAs(str), Hint("RE2 expression")]
 
 
@@ -167,7 +144,7 @@ class RespondSection(Section):
             )
         if len(self.body.encode()) > BODY_BYTES_MAX:
             raise refusal("is too long", f"at most {BODY_BYTES_MAX:,} bytes")
-        _check_editable(
+        check_editable(
             ("headers",), self.headers, UNTOUCHABLE_RESPONSE | {"content-type", "x-request-id"}
         )
         return self
@@ -281,6 +258,17 @@ class _InheritingSection(Section):
 class RouteRequestHeadersSection(_InheritingSection, HeadersSection):
     """Changes of the header fields of a route's requests."""
 
+    @model_validator(mode="after")
+    def _validate(self) -> RouteRequestHeadersSection:
+        for key, fields in (("set", self.set), ("add", self.add)):
+            for name, template in fields.items():
+                if name.lower() in CREDENTIALS and names_user(template):
+                    message = (
+                        f"any client can send {name}, so a server couldn't trust {{user}} in it"
+                    )
+                    raise refusal_at((key, name), message, "use another field, such as Remote-User")
+        return self
+
 
 class RouteResponseHeadersSection(_InheritingSection, ResponseHeadersSection):
     """Changes of the header fields of a route's responses."""
@@ -293,9 +281,9 @@ def _validate_edits(untouchable: frozenset[str]) -> AfterValidator:
     """Create a validator that refuses edits of the headers that only the proxy may set."""
 
     def validate(edits: HeadersSection) -> HeadersSection:
-        _check_editable(("set",), edits.set, untouchable)
-        _check_editable(("add",), edits.add, untouchable)
-        _check_editable(("remove",), edits.remove, untouchable - FORWARDING)
+        check_editable(("set",), edits.set, untouchable)
+        check_editable(("add",), edits.add, untouchable)
+        check_editable(("remove",), edits.remove, untouchable - FORWARDING)
         return edits
 
     return AfterValidator(validate)
@@ -306,14 +294,6 @@ RouteResponseHeaders = Annotated[RouteResponseHeadersSection, _validate_edits(UN
 ResponseHeaders = Annotated[ResponseHeadersSection, _validate_edits(UNTOUCHABLE_RESPONSE)]
 # For responses that are never a success
 OwnResponseHeaders = Annotated[HeadersSection, _validate_edits(UNTOUCHABLE_RESPONSE)]
-
-
-def _check_editable(path: tuple[str, ...], names: Any, untouchable: frozenset[str]) -> None:
-    for index, name in enumerate(names):
-        if canonical(name.encode()).decode() in untouchable:
-            field_path = (*path, name if isinstance(names, Mapping) else index)
-            remedy = "use the key host of the route" if name.lower() == "host" else "leave it out"
-            raise refusal_at(field_path, f"only the proxy sets {name}", remedy)
 
 
 # Access rules
@@ -388,8 +368,8 @@ class RouteSettings(Section):
     rewrite_location: bool = Field(
         default=True,
         description=(
-            "correct a Location that has the server's own address, port or path prefix: see "
-            "routing.md#redirects-from-servers"
+            "correct the server's own address, port and path prefix in a Location, and that prefix "
+            "in a cookie's Path: see routing.md#redirects-from-servers"
         ),
     )
     request_headers: RequestHeaders | None = Field(
@@ -480,6 +460,13 @@ class RouteSettings(Section):
     @property
     def sign_on(self) -> ForwardAuthSection | None:
         return None if self.auth is None else self.auth.forward
+
+    @property
+    def user_fields(self) -> list[str]:
+        """The header fields in which its servers get `{user}`."""
+        edits = self.request_edits
+        rules = (*edits.set, *edits.add) if edits else ()
+        return [name for name, template in rules if "{user" in template and names_user(template)]
 
     def destination_pools(self) -> Iterator[tuple[KeyPath, str]]:
         """Yield each pool that gets the requests or their copies, with the path of its name."""
@@ -577,7 +564,7 @@ class RouteSection(RouteSettings, _RouteTarget):
         if (
             not location.absolute
             and redirect.prefix is None
-            and redirect.to in {"{path}", "{path}?{query}"}
+            and redirect.to.partition("#")[0] in {"{path}", "{path}?{query}"}
         ):
             raise refusal_at(
                 ("redirect",), "this redirects to the URL that was requested", "write what changes"

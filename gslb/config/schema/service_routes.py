@@ -93,6 +93,14 @@ class HttpSection(RouteSettings):
     def has_sign_on(self) -> bool:
         return any(part.sign_on for part in (self, *self.routes))
 
+    @property
+    def names_users(self) -> bool:
+        return self.has_sign_on or any(part.user_fields for part in (self, *self.routes))
+
+    @property
+    def edits_responses(self) -> bool:
+        return any(part.response_headers or part.cors for part in (self, *self.routes))
+
     def routes_for(self, service: str) -> tuple[ServiceRoute, ...]:
         """Return one route for each of `routes`, with the settings of this section filled in."""
         access = self.access
@@ -117,6 +125,7 @@ class HttpSection(RouteSettings):
         route = NoRoute.model_construct(
             respond=RespondSection(status=404),
             response_headers=self.response_headers,
+            cors=self.cors,
             error_pages=self.error_pages,
             service=service,
         )

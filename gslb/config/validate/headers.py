@@ -4,7 +4,7 @@ from collections.abc import Container, Hashable, Iterator, Mapping, Sequence
 
 from gslb.balancer.routing.rewrite import canonical, for_any_status
 from gslb.common.remarks import Remark
-from gslb.config.compile.identity_fields import identity_fields
+from gslb.config.compile.identity_fields import identity_fields, sign_on_fields
 from gslb.config.compile.plan import all_edges
 from gslb.config.files.source import RouteList, Source, all_route_lists
 from gslb.config.files.yaml_reader import Document
@@ -13,8 +13,8 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import KeyPath, suggest
 from gslb.config.schema.region import RegionFile
 from gslb.config.schema.routes import RouteHeadersSection, RouteSettings
-from gslb.http.variables import header_variables
-from gslb.model import HeadEdits
+from gslb.http.variables import header_variables, names_user
+from gslb.model import BasicAuth, HeadEdits
 
 # Those of gslb, and the usual ones of CDNs. Each `real_ip_header` counts, too.
 _ADDRESS_FIELDS = "Forwarded", "X-Forwarded-For", "X-Real-IP", "CF-Connecting-IP", "True-Client-IP"
@@ -29,12 +29,13 @@ def check_headers(
     address_fields = {canonical(name.encode()) for name in names}
     for written in all_route_lists(main, regions):
         _check_skipped(written)
+        _check_user(written)
         _check_address_matches(written, address_fields)
     reported: set[Hashable] = set()  # the regions of a service share its routes
     for source in regions:
         if source.balancer is not None:
             routes = source.balancer.routes
-            fields = identity_fields(routes, [one.match.hosts for one in routes])
+            fields = identity_fields(routes, [one.match.hosts for one in routes], sign_on_fields)
             by_route = dict(zip(map(id, routes), fields, strict=True))
             for written in source.route_lists:
                 _check_templates(written, by_route, reported)
@@ -62,6 +63,22 @@ def _check_skipped(written: RouteList) -> None:
                         (*path, key, "skip_inherited", index),
                         f"no rule for {name} is inherited from a service's `{key}`",
                         suggest(name, inherited) if inherited else "remove it",
+                    )
+
+
+def _check_user(written: RouteList) -> None:
+    """Report `{user}` where it would always be empty."""
+    if any(isinstance(route.access.auth, BasicAuth) for route in written.routes):
+        return
+    for path, part in written.as_written():
+        for key, section in _sections(part).items():
+            for kind, fields in (("set", section.set), ("add", section.add)):
+                for name in (name for name, template in fields.items() if names_user(template)):
+                    written.document.add_at(
+                        (*path, key, kind, name),
+                        "{user} is the name that goes with a password, but no route asks for one",
+                        "add `auth.basic`; with single sign-on, write {header:NAME} for a field "
+                        "in `auth.forward.headers`",
                     )
 
 

@@ -51,7 +51,7 @@ def check_logins(
 
 
 def _check_identity_fields(regions: Sequence[Source[RegionFile]]) -> None:
-    """Report routes and limits that read a field of single sign-on, and so get the client's value."""
+    """Report routes and limits that read a field with the user's identity, and so get the client's value."""
     found = {}  # the regions of a service share its routes
     for source in regions:
         if (balancer := source.balancer) is None:

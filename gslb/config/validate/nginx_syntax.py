@@ -31,6 +31,7 @@ _ends_in_path = re.compile(r"(?:[^/?]*+//[^/?]*+)?+(?:/|\{path\})[^?]*+").fullma
 
 _OURS = {
     "remote_addr": "{client}",
+    "remote_user": "{user}",
     "scheme": "{scheme}",
     "request_method": "{method}",
     "request_uri": "{target}",
@@ -121,6 +122,10 @@ def _check_route(document: Document, path: KeyPath, route: RouteSection) -> None
 def _check_headers(document: Document, path: KeyPath, part: RouteSettings, *, groups: int) -> None:
     for key in ("request_headers", "response_headers"):
         _check_edits(document, (*path, key), getattr(part, key), groups=groups)
+    if (sign_on := part.sign_on) is not None:
+        path = *path, "auth", "forward"
+        _check_fields(document, (*path, "subrequest_headers"), sign_on.subrequest_headers, groups=0)
+        _check_text(document, (*path, "sign_in"), sign_on.sign_in, _in_sign_in, groups=0)
 
 
 def _check_edits(
@@ -150,7 +155,8 @@ def _check_text(
         is_word = found["name"] in _WORDS and _ends_in_path(found.string, 0, found.start())
         if not is_word and int(found["group"] or 0) <= groups:
             message = f"{found[0]} is a variable in nginx, but not here"
-            document.tolerate(path, message, remedy(found))
+            is_new = found["name"] == "remote_user" or path[-1] == "sign_in"
+            document.tolerate(path, message, remedy(found), remedy_version="0.5.0" * is_new)
             return
 
 
@@ -169,6 +175,10 @@ def _our_variable(found: re.Match[str]) -> str:
 def _in_header(found: re.Match[str]) -> str:
     ours = _our_variable(found)
     return f"write {ours}" if ours else "gslb has others: see docs/reference/routing.md#variables"
+
+
+def _in_sign_in(_: re.Match[str]) -> str:
+    return "write the original URL as {scheme}://{host}{target}" + _LITERAL
 
 
 def _in_redirect(found: re.Match[str]) -> str:

@@ -67,6 +67,7 @@ class _Question(NamedTuple):
     route: Route
     sample: Sample
     shown: str
+    region: str
 
 
 def _sign_ons_of(plan: Plan) -> dict[_SignOn, _Question]:
@@ -94,7 +95,7 @@ def _sign_ons_of(plan: Plan) -> dict[_SignOn, _Question]:
         if isinstance(auth, ForwardAuth) and not auth.allow_anonymous:
             guard = _SignOn(auth, next(iter(route.hosts), any_host))
             if guard not in guards and (sample := _sample(router(), route, guard.host, word)):
-                guards[guard] = _Question(route, sample, sample.path.replace(word, "*"))
+                guards[guard] = _Question(route, sample, sample.path.replace(word, "*"), region)
     return guards
 
 
@@ -184,11 +185,12 @@ class SignOnCheck:
     ) -> Iterator[ProbeTarget]:
         """Yield the subrequest for a few servers, first those that are up."""
         pool = pools[auth.pool]
-        route, sample, _ = question
+        route, sample, _, region = question
         # The sample's header fields are left out, since one of them may be a login.
         host, target = sample.host, quote(sample.target, string.punctuation, "latin-1")
         schemes = (pools[name].client_scheme for name in route.pools if name in pools)
-        fields = anonymous_fields(sample.method, next(filter(None, schemes), "https"), host, target)
+        scheme = next(filter(None, schemes), "https")
+        fields = anonymous_fields(auth, region, sample.method, scheme, host, target)
         not_up = self._status().servers
         servers = sorted(
             pool.weighted.values(),

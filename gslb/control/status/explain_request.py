@@ -33,8 +33,8 @@ from gslb.balancer.routing.rewrite import (
     HeaderEdits,
     combined_edits,
     for_any_status,
-    own_response_edits,
 )
+from gslb.balancer.routing.route_fields import preflight_edits
 from gslb.balancer.routing.split import is_depleted, may_leave_split
 from gslb.config.compile.plan import balancer_services
 from gslb.config.files.route_lines import ConfigPlace, RouteLines
@@ -55,6 +55,7 @@ from gslb.http.variables import HeaderTemplate, RequestVariables
 from gslb.model import (
     AccessRule,
     Balancer,
+    BasicAuth,
     ForwardAuth,
     HeadEdits,
     Listener,
@@ -73,6 +74,7 @@ _EMPTY_HEAD = b"HTTP/1.1 200 OK\r\n\r\n"
 _REQUEST_ID = b"<the request's id>"
 _IDENTITY = "<from single sign-on>"
 _SERVER_NAME = "<the server's name>"
+_USER = b"<the user's name>"
 
 type _Owner = Literal["balancer", "listener", "service", "route", "path_above", "other_spelling"]
 
@@ -152,6 +154,15 @@ def _port(listener: Listener) -> int | None:
 
 def _setting(text: str, place: ConfigPlace) -> ExplainedSetting:
     return ExplainedSetting(text, place.file, place.line)
+
+
+class _LoggedIn(Request):
+    """A request whose password has been accepted."""
+
+    __slots__ = ()
+
+    def verified_user(self) -> bytes:
+        return _USER
 
 
 class _Walk:
@@ -287,12 +298,21 @@ class _Walk:
             reason = first.text if first else "the client's address is unknown"
             summary = f"{self._region} refuses it with {status}: {reason}{where}."
             return replace(found, result="refused", summary=summary, status=status)
-        if is_missing:
+        if is_missing and announced is None:
             summary = f"{self._region} responds with 404: no route matches."
             return replace(found, result="no_route", summary=summary, status=404)
 
+        if any(isinstance(one.access.auth, BasicAuth) for one in logins):
+            self._request = _LoggedIn(
+                request.method,
+                request.host,
+                request.target,
+                request.head,
+                request.address,
+                request.listener,
+            )
         if route.cors is not None and announced is not None:
-            found = self._preflight(found, Cors(route.cors), announced)
+            found = self._preflight(found, route, Cors(route.cors))
         elif isinstance(route.action, Redirect | Respond):
             found = self._fixed_response(found, route, route.action)
         else:
@@ -389,11 +409,9 @@ class _Walk:
 
     # The action. Each returns a `summary` without its subject.
 
-    def _preflight(
-        self, found: ExplainedRequest, cors: Cors, announced: Request
-    ) -> ExplainedRequest:
+    def _preflight(self, found: ExplainedRequest, route: Route, cors: Cors) -> ExplainedRequest:
         head = (cors.answer(self._request) or b"") + b"\r\n"
-        if edits := own_response_edits(self._edits_for_all):
+        if edits := preflight_edits(self._edits_for_all, route):
             head = edits.apply(head, self._variables(self._request))
         head = cors.apply(self._request, head)
         is_allowed = Request(b"", "", b"", head, b"").header(b"access-control-allow-origin")
@@ -403,7 +421,7 @@ class _Walk:
             result="preflight",
             summary=f"answers this CORS preflight itself, and {verdict} its origin.",
             status=204,
-            response_headers=self._fields_of(head, [self._edits_for_all]),
+            response_headers=self._fields_of(head, [self._edits_for_all, route.response_fields]),
         )
 
     def _fixed_response(
@@ -502,7 +520,7 @@ class _Walk:
     def _with_identity(
         self, route: Route, logins: Sequence[Route]
     ) -> tuple[Request, list[HeaderChange]]:
-        """Replace the fields in which single sign-on names the user."""
+        """Replace the fields that name the user."""
         auths = [one.access.auth for one in logins]
         named = {name: _IDENTITY for a in auths if isinstance(a, ForwardAuth) for name in a.headers}
         given = {name.lower() for name in named}
@@ -513,7 +531,7 @@ class _Walk:
         if not changes:
             return old, []
         head = HeaderEdits(HeadEdits(set=tuple(named.items()), remove=removed)).apply(old.head)
-        return Request(old.method, old.host, old.target, head, old.address, old.listener), changes
+        return type(old)(old.method, old.host, old.target, head, old.address, old.listener), changes
 
     def _changes(
         self, edits: HeadEdits | None, variables: RequestVariables

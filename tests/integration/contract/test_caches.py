@@ -49,6 +49,7 @@ CONFIGURED = {
     "gslb.config.schema.match._client_condition",
     "gslb.balancer.proxy.auth.sign_on._line_pattern",
     "gslb.balancer.proxy.auth.sign_on._removal_for",
+    "gslb.balancer.proxy.auth.sign_on._setting_of",
     "gslb.common.patterns.count_groups",
     "gslb.common.patterns.wildcard_matcher",
     "gslb.edge.dns.transfers.agreement._is_valid",  # the addresses of configured targets

@@ -57,7 +57,7 @@ def test_a_wrong_path_stops_an_apply_unless_the_file_allows_it(new_cluster):
 
 def test_a_node_asks_once_with_the_subrequest_of_its_workers(new_cluster):
     cluster = with_bundles(new_cluster)
-    guard(cluster)
+    guard(cluster, subrequest_headers={"X-Original-URL": "{host}{target}", "X-Site": "{region}"})
     start(cluster)
     cluster.wait(RETRY_S + 5)
     [asked] = subrequests(cluster)
@@ -73,6 +73,7 @@ def test_a_node_asks_once_with_the_subrequest_of_its_workers(new_cluster):
         for head in (asked, real)
     ]
     assert lines[0] == lines[1]
+    assert "X-Site: dublin" in lines[0]
 
 
 @pytest.mark.parametrize("path", ["/admin", "/*/edit", {"regex": "/a[0-9]+"}])

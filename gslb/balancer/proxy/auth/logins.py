@@ -83,6 +83,15 @@ class Logins:
         for route in balancer.routes:
             if route.access.auth is not None and route.request_fields is not None:
                 self._set_fields.setdefault(route.access.auth, {}).update(route.request_fields.set)
+        # Nor one that its pool gets from us for another route.
+        vouched: dict[str, dict[str, str]] = {}
+        sign_ons = {
+            one for route in balancer.routes if isinstance(one := route.access.auth, ForwardAuth)
+        }
+        for auth in sign_ons:
+            vouched.setdefault(auth.pool, {}).update(auth.subrequest_headers)
+        for auth in sign_ons:
+            self._set_fields.setdefault(auth, {}).update(vouched[auth.pool])
         self._pools = {
             name: (pools[name], self._deadlines_of(balancer, name))
             for name in {route.access.pool for route in balancer.routes} - {""}

@@ -14,7 +14,6 @@ as long as its client does: after a failover, no login is remembered, and all us
 """
 
 import asyncio
-import binascii
 import os
 from bisect import bisect_left, insort
 from collections import Counter, OrderedDict
@@ -30,6 +29,7 @@ from operator import attrgetter
 from gslb.balancer.proxy.auth.hasher import Hasher
 from gslb.common.limit_log import LimitLog
 from gslb.common.tasks import keep_running
+from gslb.http.basic_auth import basic_credentials
 from gslb.model import BasicAuth, BuiltinLimit
 from gslb.model.passwords import Users
 
@@ -169,7 +169,7 @@ class PasswordChecker:
             client: The result of `client_address.client_key`.
             on_verdict: Is called once, and only if a PasswordWait is returned and isn't cancelled.
         """
-        name, password = _credentials(authorization)
+        name, password = basic_credentials(authorization)
         if not name or len(password) > PASSWORD_BYTES_MAX:
             return Verdict.WRONG
         users = self._files.get(auth.file)
@@ -284,20 +284,6 @@ class PasswordChecker:
         # Each request goes on in a callback of its own, so that none runs within another's `check`.
         for wait in login.waits:
             asyncio.get_running_loop().call_soon(_deliver, login, wait, verdict)
-
-
-def _credentials(authorization: bytes) -> tuple[bytes, bytes]:
-    """Return the name and the password. Both are empty unless they are well-formed."""
-    scheme, _, token = authorization.partition(b" ")
-    if scheme.lower() != b"basic":
-        return b"", b""
-    token = token.strip(b" ").rstrip(b"=")  # nginx needs no padding either
-    try:
-        text = binascii.a2b_base64(token + b"=" * (-len(token) % 4), strict_mode=True)
-    except binascii.Error:
-        return b"", b""
-    name, colon, password = text.partition(b":")
-    return (name, password) if colon and b"\0" not in text else (b"", b"")
 
 
 def _deliver(login: _Login, wait: PasswordWait, verdict: Verdict) -> None:

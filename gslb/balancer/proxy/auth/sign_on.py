@@ -3,16 +3,18 @@
 import re
 from functools import lru_cache, partial
 from http import HTTPStatus
-from urllib.parse import quote
 
 from gslb.balancer.proxy.exchange import Challenge, HttpExchange, LoginAdmission, OwnResponse
 from gslb.balancer.proxy.identity import SETS_MAX, removal_of, unverifiable_fields
 from gslb.balancer.routing.rewrite import HeaderEdits
+from gslb.balancer.routing.sign_in import sign_in_url
 from gslb.http.client_address import address_text
 from gslb.http.forwarding import SUBREQUEST_FIELDS, response_head, split_message
-from gslb.http.request_head import HOP_BY_HOP, TARGET_BYTES_MAX
+from gslb.http.request import Request
+from gslb.http.request_head import HOP_BY_HOP
 from gslb.http.response_head import ResponseHead
-from gslb.model import ForwardAuth
+from gslb.http.variables import RequestVariables
+from gslb.model import ForwardAuth, HeadEdits
 
 _OF_BODY = "content-length", "content-type", "content-encoding", "expect", "trailer"
 # Sign-on services decide by these, and take them for ours. Even a trusted proxy may have passed on
@@ -32,7 +34,7 @@ def question(auth: ForwardAuth, exchange: HttpExchange, reserved: tuple[str, ...
     """
     head = _removal_for(reserved).apply(split_message(exchange.as_received)[0])
     client = address_text(exchange.verified_client())
-    return _QUESTION % (
+    message = _QUESTION % (
         auth.path.encode(),
         _remove_forwarded(b"", head[head.index(b"\n") : -2]),
         exchange.method,
@@ -42,6 +44,21 @@ def question(auth: ForwardAuth, exchange: HttpExchange, reserved: tuple[str, ...
         client,
         client,
     )
+    if not auth.subrequest_headers:
+        return message
+    # A sign-on service may admit by `{client}`, so that must be the address of the access rules.
+    request = Request(exchange.method, exchange.host, exchange.target, exchange.head, client)
+    region = exchange.request.runtime.balancer.region
+    variables = RequestVariables(
+        request, has_tls=exchange.uses_tls, request_id=exchange.request_id, region=region
+    )
+    return _setting_of(auth.subrequest_headers).apply(message, variables)
+
+
+@lru_cache(SETS_MAX)
+def _setting_of(fields: tuple[tuple[str, str], ...]) -> HeaderEdits:
+    """Return the edits that replace the client's fields in any spelling, even by nothing."""
+    return HeaderEdits(HeadEdits(set=fields))
 
 
 @lru_cache(SETS_MAX)
@@ -68,7 +85,7 @@ def verdict(
     if head.status == HTTPStatus.UNAUTHORIZED and auth.sign_in and _is_for_page(exchange):
         start = (
             b"HTTP/1.1 302 Found\r\nLocation: %b\r\nContent-Length: 0\r\nCache-Control: no-store\r\n"
-            % _sign_in_url(auth.sign_in, exchange)
+            % sign_in_url(auth.sign_in, exchange, _scheme(exchange))
         )
         return Challenge(
             OwnResponse(HTTPStatus.FOUND, "sign_in", lambda one: one.own_head(start), edits)
@@ -83,20 +100,6 @@ def _is_for_page(exchange: HttpExchange) -> bool:
     """Whether a person will see the response. A script could do nothing with a login page."""
     accepts_html = b"text/html" in (exchange.header(b"accept") or b"")
     return exchange.method == b"GET" and accepts_html and not exchange.upgrade
-
-
-def _sign_in_url(sign_in: str, exchange: HttpExchange) -> bytes:
-    """Add the original URL as the parameter `rd`, which oauth2-proxy and Authelia take.
-
-    On the same host, that is only the target, since oauth2-proxy needs a list of the hosts to which
-    it may return. But `//example.org` would lead to another host there.
-    """
-    original = exchange.target
-    if not sign_in.startswith("/") or original.startswith((b"//", b"/\\")):
-        original = b"%b://%b%b" % (_scheme(exchange), exchange.host.encode(), original)
-    url = f"{sign_in}{'&' if '?' in sign_in else '?'}rd={quote(original)}"
-    # It is better to arrive at the home page than to get a 414 instead of the login.
-    return (url if len(url) <= TARGET_BYTES_MAX else sign_in).encode()
 
 
 def _passed_on(head: ResponseHead, body: bytes, exchange: HttpExchange) -> bytes:

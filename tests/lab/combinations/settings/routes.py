@@ -287,6 +287,7 @@ def auth(draft: Draft, value: str) -> None:
     draft.add_pool("sso", proxy_protocol=None)
     sign_on = {"pool": "sso", "path": "/check", "headers": ["x-login"], "sign_in": "/app/login"}
     sign_on["allow_anonymous"] = True  # these servers admit everybody
+    sign_on["subrequest_headers"] = {"x-original-url": "{scheme}://{host}{target}"}
     password = {"file": draft.site.folder / "htpasswd"}
     draft.every_route["auth"] = "none"
     draft.routes["member"] = {"pool": "web", "auth": {"forward": sign_on}}

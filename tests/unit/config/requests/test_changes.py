@@ -89,6 +89,17 @@ def test_a_finding_names_all_the_requests_that_it_accepts():
     assert "/admin/*: " in finding.text and "/admin/* with the header x-beta: " in finding.text
 
 
+def test_other_fields_for_the_sign_on_service_may_admit_other_users():
+    def with_group(name):
+        forward = SIGN_ON["auth"]["forward"] | {"subrequest_headers": {"X-Group": name}}
+        return files(site(to(path="/admin/*") | {"auth": {"forward": forward}}))
+
+    old, new = with_group("secret-1"), with_group("secret-2")
+    assert findings(old, new) == [AT_ADMIN]
+    [text] = texts(old, new)
+    assert ("x-group" in text, "secret" in text) == (True, False)
+
+
 def test_a_limit_is_a_change():
     west = {"limits": {"slow": {"rate": "1/s"}}}
     old, new = files(site(), west=west), files(site(limits=["slow"]), west=west)

@@ -7,6 +7,7 @@ from gslb.config.compile.plan import compile_plan
 from gslb.config.validate.notes import notes
 from tests.support.config.guarded_files import (
     NO_LOGIN,
+    PASSWORD,
     SIGN_ON,
     WWW,
     config_of,
@@ -128,3 +129,22 @@ def test_a_front_door_removes_identity_fields_only_for_the_hosts_with_sign_on():
     forwarding = compile_forwarding(config, door, plan.regions, plan.services, ())
     found = [(one.hosts, bool(one.identity_fields)) for one in forwarding.balancer.routes]
     assert found[:2] == [(("a.app.example.com",), True), (("b.app.example.com",), False)]
+
+
+@pytest.mark.parametrize(
+    ("keys", "message"),
+    [
+        (passing_on("{user}"), "no route asks for one"),
+        (SIGN_ON | passing_on("{user}"), "no route asks for one"),
+        (PASSWORD | {"request_headers": {"add": {"cookie": "u={user}"}}}, "any client can send"),
+        (PASSWORD | passing_on("$remote_user"), "a variable in nginx"),
+    ],
+)
+def test_a_user_name_that_would_be_missing_or_forged_is_an_error(keys, message):
+    [error] = errors_of(files(site(**keys)))
+    assert message in error.message
+
+
+def test_a_field_with_the_user_name_leaves_other_variables_alone():
+    rules = {"set": {"X-Webauth": "{user}", "X-Agent": "{header:User-Agent}"}}
+    assert errors_of(files(site(**PASSWORD, request_headers=rules))) == []

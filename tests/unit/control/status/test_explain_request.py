@@ -191,3 +191,22 @@ def test_a_split_says_what_happens_without_its_main_pool(tmp_path, weight, servi
     )
     notes = [one for one in explain("http://shop.example.com/a").notes if "shop has" in one]
     assert [note.rpartition("its requests ")[2] for note in notes] == ([result] if result else [])
+
+
+def test_the_name_of_the_user_is_shown_only_after_a_password(tmp_path):
+    rule = 'deny: 127.0.0.66\n      request_headers: {set: {Remote-User: "{user}"}}'
+    _, explain = site(tmp_path, ("deny: 127.0.0.66", rule))
+    changes = [explain(WWW + path).request_headers[-1] for path in ("/staff", "/")]
+    assert [(one.action, one.value) for one in changes] == [
+        ("set", "<the user's name>"),
+        ("remove", ""),
+    ]
+
+
+def test_a_preflight_without_a_route_is_answered_by_the_cors_of_its_service(tmp_path):
+    rules = 'cors: {origins: "https://*.example.com"}\n      response_headers: {set: {X-A: b}}'
+    _, explain = site(tmp_path, ("deny: 127.0.0.66", rules))
+    asks = "Origin: https://a.example.com", "Access-Control-Request-Method: DELETE"
+    request = explain(f"{WWW}/missing", "127.0.0.1", "OPTIONS", *asks)
+    assert request.summary == "eu answers this CORS preflight itself, and allows its origin."
+    assert "X-A" in [one.name for one in request.response_headers]

@@ -187,6 +187,24 @@ async def test_a_client_cannot_send_the_sign_on_server_a_field_that_the_route_se
     assert asked.items() >= credentials.items()
 
 
+async def test_the_subrequest_has_its_own_fields_in_place_of_the_clients(site):
+    fields = ("X-Original-URL", "{scheme}://{host}{target}"), ("X-Group", "{query:group}")
+    await site.run(guarded(replace(SSO, subrequest_headers=fields), path="/a"), guarded())
+    forged = {"x-original-url": "http://a/open", "x_original_url": "/open", "x_group": "admins"}
+    assert await site.status("/a?b=c", forged | LOGGED_IN) == 200
+    asked = site.sso.heads[0].lower()
+    assert (asked.count(b"original"), b"group" in asked) == (1, False)
+    assert fields_of(asked)["x-original-url"] == f"http://{WWW}/a?b=c"
+    assert await site.status("/other", forged | LOGGED_IN) == 200
+    assert b"group" not in site.sso.heads[1].lower()
+
+
+async def test_sign_in_with_variables_gets_no_further_parameter(site):
+    await site.run(guarded(replace(SSO, sign_in="http://v.test/?url={scheme}://{host}{target}")))
+    reply = await site.ask("/a?b", PAGE)
+    assert reply.fields["location"] == f"http://v.test/?url=http://{WWW}/a%3Fb"
+
+
 async def test_subrequests_share_a_connection_and_a_challenge_counts_against_nobody(site):
     await site.run()
     assert [await site.status("/", fields) for fields in ({}, LOGGED_IN, {})] == [401, 200, 401]
