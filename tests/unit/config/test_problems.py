@@ -7,6 +7,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.support.config.config_files import FILES, changed, problems
+from tests.support.config.remedies import followed
 
 G, W, E = "gslb.yaml", "west.yaml", "east.yaml"
 MARK = "§"  # in the changed text: the line that must be named
@@ -943,6 +944,47 @@ def test_a_mistake_is_told_with_file_line_and_remedy(case, tmp_path):
     )
     assert message in found[0].message
     assert remedy in found[0].remedy
+
+
+# These remedies need a value that only the reader knows, or these mistakes hide a second one. By the
+# start of the message: a text in the file, and what a reader makes of it.
+FOLLOWED_BY_HAND = {
+    "unknown key 'edges_'": ("edges_: 1\n", ""),
+    "unknown key 'nameserver'": ("nameserver: 1", ""),
+    "unknown key 'loction'": ("loction: {}", ""),
+    "the name of a name server can't": ('"*":', "ns3:"),
+    "the A records of mail.example.com differ": ("192.0.2.26", "192.0.2.26, ttl: 300s"),
+    "this is not a list": ("regions: null", "regions: [west, east]"),
+    "a network is either": ("region: east, country: DE", "country: DE"),
+    "'http://shop.test' is not": ("http://shop.test", "shop.test"),
+    "true is not a whole number": ("regions: true", "regions: 1"),
+    "these are not options": ("limit: 2", "limit: {regions: 2}"),
+    "this doesn't specify the source": ("hunter2", "{env: KEY}"),
+    "balance_factor 0.5": ("balance_factor: 0.5", "balance_factor: 1"),
+    "this names no check": ("health: {", "health: {type: http, "),
+    "path 'health' is not": ("path: health", "path: /health"),
+    "'com' is not a domain": ("domain: com", ""),
+    "every node must read the session cookie": ("domain: example.com", ""),
+}
+
+
+@pytest.mark.slow
+def test_each_remedy_that_offers_a_change_leads_to_a_valid_configuration(tmp_path):
+    results = {}
+    for file, old, new, *_ in MISTAKES:
+        text = changed(file, old, new).replace(MARK, "")
+        [problem] = problems(tmp_path, {file: text})
+        texts = [
+            text.replace(*edit)
+            for start, edit in FOLLOWED_BY_HAND.items()
+            if problem.message.startswith(start)
+        ]
+        if texts := [*texts, *followed(text, problem)]:
+            results[str(problem)] = any(
+                not problems(tmp_path, {file: one}, KEY="k" * 32) for one in texts
+            )
+    assert [problem for problem, is_solved in results.items() if not is_solved] == []
+    assert len(results) > len(MISTAKES) / 2
 
 
 @pytest.mark.parametrize("chain", ["steering: [%s]", "by_location: {countries: {DE: [%s]}}"])
