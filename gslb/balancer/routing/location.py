@@ -27,8 +27,9 @@ _COOKIE_PATH = re.compile(
     rb"(\n(?i:set-cookie):[^\r\n]*;[ \t]*+(?i:path)[ \t]*+=[ \t]*+)([^;\s]*+)"
 )
 
-# Whether a head has anything for a LocationRewrite. Most have not, and need only this one search.
-names_paths = re.compile(rb"\n(?i:location|set-cookie):").search
+# Whether a head may have anything for a LocationRewrite. Most have not, and need only this search.
+# The class of initials rules a line out faster than the names do.
+names_paths = re.compile(rb"\n[LlSs](?i:ocation|et-cookie):").search
 
 _DEFAULT_PORTS = {"http": ":80", "https": ":443"}
 

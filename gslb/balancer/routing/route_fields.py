@@ -4,7 +4,7 @@ These are the redirects to HTTPS, and the redirects and errors of a front door. 
 another response for the service's name, and it applies CORS to each redirect (Fetch Standard §4.4).
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
 from gslb.balancer.routing.cors import PREFLIGHT_FIELDS, Cors, choose_for_cors
@@ -17,7 +17,7 @@ from gslb.balancer.routing.rewrite import (
 from gslb.balancer.routing.router import Router
 from gslb.common.reuse import OnDemand
 from gslb.http.forwarding import split_message
-from gslb.http.request import host_name
+from gslb.http.request import Request, host_name
 from gslb.http.variables import RequestVariables
 from gslb.model import HeadEdits, Plan, Route
 
@@ -25,6 +25,8 @@ from gslb.model import HeadEdits, Plan, Route
 type ResponseEdit = Callable[[bytes, RequestVariables], bytes]
 
 _ONLY_WITH_TLS = ("strict-transport-security",)  # RFC 6797 §7.2
+_EDITABLE = b"\r\nX-Gslb-Region: -\r\n"  # the only line of a redirect that rules can remove
+_NO_REQUEST = Request(b"GET", "", b"/", b"", b"")
 
 
 def preflight_edits(for_all: HeadEdits | None, route: Route) -> HeaderEdits | None:
@@ -43,6 +45,28 @@ def route_edit(plan: Plan) -> ResponseEdit | None:
     return _RoutesEdit(routes, plan.service_of) if routes else None
 
 
+def constant_lines(routes: Iterable[Route]) -> dict[bytes, bytes] | None:
+    """Return the lines that a ResponseEdit adds for any request without an Origin, by its scheme.
+
+    Returns None if they depend on the request, or if it does more than add lines. So a front door needs
+    no routing for the usual service, whose rules are all in its `http`.
+    """
+    distinct = {(route.response_fields, route.cors): route for route in routes}
+    compiled = list(map(_RouteFields, distinct.values()))
+    if any(edits and edits.has_variables for one in compiled for edits in one.edits.values()):
+        return None
+    lines = {}
+    for scheme in b"http", b"https":
+        request = RequestVariables(
+            _NO_REQUEST, has_tls=scheme == b"https", request_id=b"", region=""
+        )
+        head, *others = {one.apply(_EDITABLE + b"\r\n", request) for one in compiled}
+        if others or not head.startswith(_EDITABLE):
+            return None
+        lines[scheme] = head[len(_EDITABLE) : -2]
+    return lines
+
+
 class _RouteFields:
     """The compiled `response_headers` and `cors` of one route."""
 
@@ -55,6 +79,11 @@ class _RouteFields:
             b"https": own_response_edits(own),
             b"http": own_response_edits(own and without_fields(own, _ONLY_WITH_TLS)),
         }
+
+    def apply(self, head: bytes, request: RequestVariables) -> bytes:
+        if edits := self.edits[request.scheme]:
+            head = edits.apply(head, request)
+        return self.cors.apply(request, head) if self.cors else head
 
 
 class _RoutesEdit:
@@ -83,9 +112,7 @@ class _RoutesEdit:
         if route is None:
             return response
         head, body = split_message(response)
-        if edits := route.edits[request.scheme]:
-            head = edits.apply(head, request)
-        return (route.cors.apply(request, head) if route.cors else head) + body
+        return route.apply(head, request) + body
 
 
 def _router(groups: Mapping[str, Sequence[Route]], name: str) -> Router[_RouteFields]:

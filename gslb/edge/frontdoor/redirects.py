@@ -12,6 +12,7 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from gslb.balancer.routing.path_readings import has_parent_segment
+from gslb.balancer.routing.route_fields import constant_lines
 from gslb.balancer.sessions.session import home, session_of, states_for
 from gslb.common.telemetry import Counters
 from gslb.errors import HttpError
@@ -55,6 +56,7 @@ class ServiceHost(NamedTuple):
             it is, so that it needn't be parsed.
         needs_adapting: Whether `Redirects.adapted` may change or refuse a redirect even if the
             client keeps its TLS.
+        plain_lines: The service's header lines for the redirect of a plain request, by scheme.
     """
 
     service: str
@@ -68,6 +70,7 @@ class ServiceHost(NamedTuple):
     has_path: bool = False
     plain_schemes: tuple[bytes, ...] = ()
     needs_adapting: bool = False
+    plain_lines: Mapping[bytes, bytes] | None = None
 
 
 class PreparedRedirect:
@@ -358,8 +361,9 @@ def _host_template(plan: Plan, service: Service) -> ServiceHost:
     has_cookies = service.name in plan.session_cookies
 
     plain_schemes: tuple[bytes, ...] = (b"http",) if http_regions else (b"http", b"https")
-    has_fields = service.name in plan.forwarding.service_routes
-    if mode == "proxy" or has_cookies or any_path or keeps_scheme or has_fields:
+    routes = plan.forwarding.service_routes.get(service.name)
+    lines = constant_lines(routes) if routes else None
+    if mode == "proxy" or has_cookies or any_path or keeps_scheme or (routes and lines is None):
         plain_schemes = ()
     return ServiceHost(
         service.name,
@@ -370,6 +374,7 @@ def _host_template(plan: Plan, service: Service) -> ServiceHost:
         has_session_cookies=has_cookies,
         has_path=any_path,
         plain_schemes=plain_schemes,
+        plain_lines=lines,
         needs_adapting=any_path or keeps_scheme,
     )
 

@@ -105,3 +105,18 @@ async def test_a_client_with_too_many_connections_at_a_proxy_can_read_its_error(
     monkeypatch.setattr(ClientConnections, "attribute", lambda *_: False)
     status, found = await ask(cluster, ORIGIN, "X-Forwarded-For: 192.0.2.7", at="eu")
     assert (status, has_fields(found)) == (503, (True, True))
+
+
+async def test_the_fast_redirect_of_a_plain_request_has_the_same_fields(cluster):
+    rules = {"set": {"X-Site": "www", "Strict-Transport-Security": "max-age=60"}}
+    static = {
+        "match": {"path": "/s/*"},
+        "pool": "web",
+        "response_headers": {"set": {"X-Static": "1"}, "when": "success"},
+    }
+    http = HTTP | {"response_headers": rules, "routes": [static, {"match": {}, "pool": "web"}]}
+    await cluster.run(service={"http": http})
+    assert cluster.door.redirects.service_host(WWW.encode()).plain_schemes
+    (_, plain), (_, parsed) = await ask(cluster), await ask(cluster, "Connection: keep-alive, x")
+    assert (plain["x-site"], plain["vary"]) == ("www", "Origin")
+    assert plain | {"date": ""} == parsed | {"date": ""}

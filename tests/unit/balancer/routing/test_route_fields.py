@@ -2,10 +2,11 @@
 
 import pytest
 
-from gslb.balancer.routing.route_fields import route_edit
+from gslb.balancer.routing.route_fields import constant_lines, route_edit
 from gslb.config.compile.plan import compile_plan
 from gslb.http.request import Request
 from gslb.http.variables import RequestVariables
+from gslb.model import HeadEdits, Route
 from tests.support.config.guarded_files import WWW, config_of, files, site, to
 
 REDIRECT = b"HTTP/1.1 302 Found\r\n%b\r\nbody"
@@ -44,3 +45,18 @@ def test_a_response_gets_the_fields_of_the_route_of_its_request(region):
         request = Request(b"GET", host, target.encode(), b"", b"192.0.2.1")
         variables = RequestVariables(request, has_tls=True, request_id=b"", region="")
         assert edit(REDIRECT % b"", variables) == REDIRECT % fields, host
+
+
+@pytest.mark.parametrize(
+    ("edits", "expected"),
+    [
+        ([HeadEdits(set=(("A", "1"),))] * 2, b"A: 1\r\n"),
+        ([None, HeadEdits(set=(("A", "1"),), only_on_success=True)], b""),
+        ([None, HeadEdits(set=(("A", "1"),))], None),
+        ([HeadEdits(set=(("A", "{path}"),))], None),
+        ([HeadEdits(remove=("X-Gslb-Region",))], None),
+    ],
+)
+def test_lines_are_constant_only_if_all_routes_just_add_the_same(edits, expected):
+    lines = constant_lines([Route(response_fields=one) for one in edits])
+    assert (lines and lines[b"https"]) == expected
