@@ -19,7 +19,7 @@ _BY_NAME = frozenset(
     {"addresses", "edge_accounts", "edges", "limits", "nameservers", "node_keys", "operators"}
     | {"overflow", "pools", "receivers", "regions", "services", "static_claims", "urls", "zones"}
 )
-_FIELDS = frozenset({"add", "headers", "query", "set"})  # of requests and responses
+_FIELDS = frozenset({"add", "headers", "query", "set", "subrequest_headers"})  # of messages
 _SECRET_KEYS = frozenset(
     {"pagerduty", "password", "secret", "token"}
     | {"alertmanager", "slack", "teams", "webhook"}  # URLs

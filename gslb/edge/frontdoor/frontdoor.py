@@ -106,6 +106,7 @@ class FrontDoor(RedirectServer):
         self.keepalive_s = balancer.timeouts.keepalive_s
         edits = own_response_edits(balancer.response_fields)
         self.edit_response = edits.apply_to_message if edits is not None else None
+        self.edit_for_route = self.proxy.edit_for_route
         settings = world.plan.forwarding.balancer
         self.trusted = parse_networks(settings.trusted_proxies)
         self.real_ip_header = settings.real_ip_header
@@ -198,6 +199,8 @@ class FrontDoorConnection(RedirectConnection):
             self._vote(host.decode("ascii"), self.address, HTTPStatus.FOUND)
         method = data[:4].rstrip()
         response = self._redirect(redirect, method, target, service_host)
+        if service_host.plain_lines:
+            response = b"%b%b\r\n" % (response[:-2], service_host.plain_lines[self._scheme])
         self.log(self.address, method, host, target, response, redirect.region)
         self.write(response)
         return True
