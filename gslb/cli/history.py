@@ -151,11 +151,14 @@ def _incidents(incidents: Sequence[Incident], *, show_all: bool) -> Iterator[str
 
 
 def _milestone_lines(incident: Incident) -> Iterator[str]:
+    times = [one.at_unix_s for one in incident.summary if one.at_unix_s]
+    has_one_day = len({*map(_day, [incident.from_unix_s, *times])}) == 1
+    pattern, width = ("%H:%M:%S", 8) if has_one_day else ("%m-%d %H:%M:%S", 14)
     for milestone in incident.summary:
         at = ""
         if milestone.at_unix_s:
-            at = f"{datetime.fromtimestamp(milestone.at_unix_s).astimezone():%H:%M:%S}"
-        yield f"{STEP_INDENT}{milestone.phase:9}  {at:8}  {milestone.text}"
+            at = datetime.fromtimestamp(milestone.at_unix_s).astimezone().strftime(pattern)
+        yield f"{STEP_INDENT}{milestone.phase:9}  {at:{width}}  {milestone.text}"
     if incident.summary and incident.steps:
         yield f"{STEP_INDENT}Steps:"
 

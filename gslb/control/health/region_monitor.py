@@ -25,7 +25,7 @@ from gslb.control.health.observed_weights import ObservedWeights
 from gslb.control.health.probes import Probes
 from gslb.control.health.problems.addresses import address_problems
 from gslb.control.health.problems.mirrors import with_mirror_tickets
-from gslb.control.health.problems.observers import observers_differ
+from gslb.control.health.problems.observers import Disagreements
 from gslb.control.health.problems.regions import (
     RegionLosses,
     cluster_capacity_short,
@@ -131,6 +131,7 @@ class RegionMonitor(Component):
         self._outages = LostRegions()
         self._weights = ObservedWeights(self.health)
         self._losses = RegionLosses()
+        self._disagreements = Disagreements()
         self._unserved = UnservedServices()
         self.new: dict[str, float] = {}
         self.observers: Mapping[str, frozenset[str]] = {}
@@ -614,8 +615,7 @@ class RegionMonitor(Component):
         yield from unconfirmed_regions(
             [one for one in self.health.unconfirmed if one not in forced]
         )
-        for name, views in self.health.split.items():
-            yield observers_differ(Subject(region=name), views, self.health.reasons(name))
+        yield from self._disagreements.update(self.health)
         yield from self._nat_problems(snapshot)
         threshold = snapshot.rules.capacity_short.below
         installed = {

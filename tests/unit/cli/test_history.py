@@ -1,5 +1,6 @@
 """What `gslb history` prints: it fits into 80 columns, and names the author of an override."""
 
+import re
 import time
 from dataclasses import replace
 
@@ -10,6 +11,7 @@ from gslb.control.status.history.models import (
     EventResponse,
     HistoryResponse,
     Incident,
+    Milestone,
     PastOverride,
     PastProblem,
     PeriodTraffic,
@@ -153,6 +155,14 @@ def test_the_worst_problems_are_listed_rather_than_the_oldest(summary):
         "outage",
         "  … and 2 more; --from 24h shows all",
     )
+
+
+def test_the_summary_of_an_incident_of_several_days_has_dates(summary):
+    at_s = 1766570400
+    lines = [Milestone("cause", "errors", at_s), Milestone("end", "over", at_s + 3 * 86_400)]
+    incident = Incident(text="eu fails", level="page", from_unix_s=at_s, summary=lines)
+    text = "\n".join(_summary(response(incidents=[incident])))
+    assert re.search(r"cause +12-24 [\d:]{8}  errors\n +end +12-27 [\d:]{8}  over", text)
 
 
 def test_all_steps_are_shown_only_with_a_begin():

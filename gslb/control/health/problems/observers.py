@@ -3,8 +3,28 @@
 from collections.abc import Mapping
 
 from gslb.common.text import quoted, some_names
+from gslb.health.regions.region_view import RegionHealth
 from gslb.model import State
 from gslb.model.problems import Problem, Subject
+
+
+class Disagreements:
+    """Reports the regions about which observers differ, once a probe has failed meanwhile.
+
+    After a recovery, all probes pass, but observers don't reach their `rise` at the same time.
+    """
+
+    def __init__(self) -> None:
+        self._with_failures: set[str] = set()
+
+    def update(self, health: RegionHealth) -> list[Problem]:
+        reasons = {name: health.reasons(name) for name in health.split}
+        self._with_failures = {one for one in reasons if reasons[one] or one in self._with_failures}
+        return [
+            observers_differ(Subject(region=name), views, reasons[name])
+            for name, views in health.split.items()
+            if name in self._with_failures
+        ]
 
 
 def observers_differ(

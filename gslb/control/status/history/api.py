@@ -6,6 +6,7 @@ from dataclasses import replace
 from gslb.admin.handlers import Operations
 from gslb.common.json_documents import json_fields
 from gslb.control.plans.component import Plans
+from gslb.control.status.history.absences import absences, failures_before
 from gslb.control.status.history.component import History
 from gslb.control.status.history.drill_verdicts import last_drills
 from gslb.control.status.history.entries import EventFilter, grouped
@@ -17,12 +18,14 @@ from gslb.control.status.history.models import (
     EventsResponse,
     HistoryResponse,
     Incident,
+    PastOverride,
+    PastProblem,
     PeriodQuery,
     TimelineResponse,
 )
 from gslb.control.status.history.period import period
 from gslb.control.status.history.problem_events import ProblemEvents
-from gslb.control.status.history.summary import past_overrides, past_problems
+from gslb.control.status.history.summary import overlapping, past_overrides, past_problems
 from gslb.control.status.history.timeline import MOMENT_S, POINTS_MAX, period_traffic, time_series
 from gslb.health.overrides import Overrides
 from gslb.runtime.component import Component
@@ -91,10 +94,9 @@ class HistoryApi(Component):
         self, wanted: EventFilter, listed: EventFilter, events: list[EventResponse]
     ) -> tuple[list[Incident], list[EventResponse]]:
         """Return `Incidents.tell` for a query. `events` are its newest, which `listed` selects."""
-        of_problems = EventFilter(subject=wanted.subject, kind="problem")
-        recorded = await self._events_around(wanted.to_s, of_problems)
-        problems = past_problems(recorded, 0.0, math.inf, self._problems.unfinished())
-        incidents = Incidents(problems, wanted.from_s, wanted.to_s)
+        problems = await self._all_problems(wanted.to_s, wanted.subject)
+        overrides = await self._all_overrides(wanted.to_s) if problems else []
+        incidents = Incidents(problems, wanted.from_s, wanted.to_s, overrides)
         moments = []
         if span := incidents.traffic_period():
             from_s = max(span[0], wanted.from_s - TRAFFIC_MARGIN_S)
@@ -104,6 +106,25 @@ class HistoryApi(Component):
         # Events with the time of the oldest listed one may be in both.
         by_identity = {(one.at, one.node, one.subject, one.text): one for one in events + unlisted}
         return incidents.tell(grouped(by_identity.values()), moments, self._context.unix_s())
+
+    async def _all_problems(self, near_s: float, subject: str | None = None) -> list[PastProblem]:
+        events = await self._events_around(near_s, EventFilter(subject=subject, kind="problem"))
+        return past_problems(events, 0.0, math.inf, self._problems.unfinished())
+
+    async def _all_overrides(self, near_s: float, subject: str | None = None) -> list[PastOverride]:
+        events = await self._events_around(near_s, EventFilter(subject=subject, kind="override"))
+        active = {override.target for override in self._overrides.active(self._context.now_ms())}
+        return past_overrides(events, 0.0, math.inf, active)
+
+    async def hidden_problems(self, target: str) -> list[PastProblem]:
+        """Return `failures_before` the override that keeps clients away from a target now."""
+        now_s = self._context.unix_s()
+        overrides = [
+            one for one in await self._all_overrides(now_s, target) if one.target == target
+        ]
+        if not (current := [one for one in absences(overrides) if one.to_s > now_s]):
+            return []
+        return failures_before(current[0], await self._all_problems(current[0].from_s))
 
     async def _unlisted_events(
         self, periods: list[tuple[float, float]], listed: EventFilter
@@ -121,9 +142,6 @@ class HistoryApi(Component):
         from_s, to_s = period(query.begin, query.end, self._context.unix_s())
         plan = self._plans.plan
         subject = query.subject or None
-        problems = await self._events_around(to_s, EventFilter(subject=subject, kind="problem"))
-        overrides = await self._events_around(to_s, EventFilter(subject=subject, kind="override"))
-        active = {override.target for override in self._overrides.active(self._context.now_ms())}
         moments = await self._history.moments(from_s, to_s, MOMENT_S)
         # Failures aren't recorded by pool, server or node, so any of them may concern these.
         has_own_traffic = subject in plan.regions or subject in plan.services
@@ -131,8 +149,8 @@ class HistoryApi(Component):
         return HistoryResponse(
             **json_fields(await self._get_events(query)),
             traffic=period_traffic(moments, subject if has_own_traffic else None),
-            problems=past_problems(problems, from_s, to_s, self._problems.unfinished()),
-            overrides=past_overrides(overrides, from_s, to_s, active),
+            problems=overlapping(await self._all_problems(to_s, subject), from_s, to_s),
+            overrides=overlapping(await self._all_overrides(to_s, subject), from_s, to_s),
             external_regions=[name for name in regions if name not in self._plans.config.balancers],
             drills=await last_drills(self._history, regions, to_s),
         )

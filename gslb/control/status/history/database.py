@@ -10,12 +10,12 @@ from gslb.common.json_documents import dumps, from_json
 from gslb.common.sqlite_file import SqliteFile
 from gslb.control.status.history.entries import EventFilter, EventKey
 from gslb.control.status.history.models import EventResponse
-from gslb.control.status.history.timeline import MOMENT_S, Moment
+from gslb.control.status.history.timeline import KEPT_S, MOMENT_S, Moment
 from gslb.errors import DatabaseUnavailable
 
 FILE = "timeline.db"
 EVENTS_MAX = 100_000
-MOMENTS_MAX = int(86_400 / MOMENT_S)
+MOMENTS_MAX = int(KEPT_S / MOMENT_S)
 
 _TRIM_EVENTS = "DELETE FROM events WHERE rowid <= (SELECT max(rowid) FROM events) - ?"
 _TRIM_TRAFFIC = "DELETE FROM traffic WHERE rowid <= (SELECT max(rowid) FROM traffic) - ?"

@@ -75,6 +75,18 @@ class Milestone:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class PastOverride:
+    """An override, and the time in which it was active."""
+
+    target: str
+    action: str
+    author: str
+    reason: str
+    from_unix_s: float
+    to_unix_s: Annotated[float | None, doc("null if it is active and has no expiry")]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Incident:
     """The problems and events of one fault."""
 
@@ -87,6 +99,10 @@ class Incident:
     summary: Annotated[
         Sequence[Milestone],
         doc("also from outside the range; empty for a ticket that isn't about a region's traffic"),
+    ] = ()
+    overrides: Annotated[
+        Sequence[PastOverride],
+        doc("those that were set during it: in its region, and during a page for whole regions"),
     ] = ()
 
 
@@ -161,18 +177,6 @@ class PastProblem:
     level: AlertLevel
     from_unix_s: float
     to_unix_s: Annotated[float | None, doc("null if the problem hasn't ended")] = None
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PastOverride:
-    """An override, and the time in which it was active."""
-
-    target: str
-    action: str
-    author: str
-    reason: str
-    from_unix_s: float
-    to_unix_s: Annotated[float | None, doc("null if it is active and has no expiry")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

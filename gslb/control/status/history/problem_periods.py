@@ -63,7 +63,13 @@ class ProblemPeriods:
                 self.open[key] = ProblemPeriod(problem, due_at)
 
         # A problem that has become the symptom of another one is no longer listed, but goes on.
-        symptoms = {key for problem in listed.values() for key in problem.symptoms}
+        # It no longer pages if that one doesn't.
+        symptoms = {
+            (*key, level)
+            for problem in listed.values()
+            for key in problem.symptoms
+            for level in (problem.level, "ticket")
+        }
         changed = []
         for key, period in list(self.open.items()):
             if key in listed:
@@ -75,7 +81,7 @@ class ProblemPeriods:
             elif not period.is_recorded:
                 del self.open[key]
             elif period.ended_at is None:
-                period.ended_at = None if period.problem.key in symptoms else now
+                period.ended_at = None if key in symptoms else now
             elif now - period.ended_at >= GAP_MAX_S:
                 period.next_level = self._next_level(period.problem)
                 changed.append(self.open.pop(key))

@@ -14,6 +14,8 @@ from gslb.control.status.history.problem_periods import LEVEL_CHANGED
 from gslb.control.status.history.summary import detail_unix_s
 
 SAME_STEP_S = 5.0  # a problem follows the change of a region's state within this time
+_FORCED_DOWN = "override", "down"
+_NO_MOVES = frozenset({"up", "auto", "weight:auto"})
 
 
 class Direction(Enum):
@@ -29,9 +31,20 @@ class ClientFlow:
     def __init__(self, region: str | None) -> None:
         self._region = region
         self._dns_weights: dict[Hashable, float] = {}
+        self._is_drained = False
 
     def follow(self, event: EventResponse) -> Direction | None:
         """Return the direction of an event, or None if it isn't about moving these clients."""
+        if event.kind in {"override", "region"} and event.subject == self._region:
+            if event.state in {"drain", "draining"} or (event.kind, event.state) == _FORCED_DOWN:
+                self._is_drained = True
+            elif event.state in {"auto", "up"}:
+                self._is_drained = False
+        direction = self._direction(event)
+        # A drain ends the spillover, but no client returns.
+        return None if self._is_drained and direction is Direction.BACK else direction
+
+    def _direction(self, event: EventResponse) -> Direction | None:
         if event.kind == "clients":
             return Direction.BACK if destination_of(event) == self._region else Direction.AWAY
         if (event.kind, event.state) in {("spillover", "ended"), ("pool", "returning")}:
@@ -40,7 +53,7 @@ class ClientFlow:
             return Direction.BACK if event.state in {"returning", "restored"} else Direction.AWAY
         if event.kind == "weight":
             return self._follow_spillover(event)
-        if event.kind in {"region", "override", "spillover"} and event.state != "up":
+        if event.kind in {"region", "override", "spillover"} and event.state not in _NO_MOVES:
             return Direction.AWAY
         return None
 
@@ -112,12 +125,12 @@ def _with_merged_moves(steps: Iterable[EventResponse], region: str | None) -> li
     """Merge all steps of a return, and those of a spillover that several services repeat."""
     groups: list[list[EventResponse]] = []
     returns: set[int] = set()  # the indexes of these groups
-    joinable: dict[Hashable, int] = {}  # the groups since the clients last turned round
+    joinable: dict[Hashable, int] = {}  # the groups since the last turn or override
     flow = ClientFlow(region)
     heading: Direction | None = None
     for step in steps:
         direction = flow.follow(step)
-        if direction not in {None, heading}:
+        if direction not in {None, heading} or (step.kind, step.subject) == ("override", region):
             heading = direction
             joinable = {}
         key: Hashable = len(groups)

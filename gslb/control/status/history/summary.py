@@ -84,7 +84,7 @@ def past_problems(
                 )
             )
     problems.sort(key=lambda problem: problem.from_unix_s)
-    return _overlapping(problems, from_s, to_s)
+    return overlapping(problems, from_s, to_s)
 
 
 def _episodes(events: Iterable[EventResponse]) -> dict[PeriodKey, list[_Episode]]:
@@ -157,12 +157,13 @@ def past_overrides(
     for index, override in enumerate(overrides):
         if override.to_unix_s is None and override.target not in active:
             overrides[index] = replace(override, to_unix_s=override.from_unix_s)
-    return _overlapping(overrides, from_s, to_s)
+    return overlapping(overrides, from_s, to_s)
 
 
-def _overlapping[Interval: (PastProblem, PastOverride)](
+def overlapping[Interval: (PastProblem, PastOverride)](
     intervals: Iterable[Interval], from_s: float, to_s: float
 ) -> list[Interval]:
+    """Return those that reach into a time range."""
     return [
         interval
         for interval in intervals

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from gslb.control.status.history.models import PeriodTraffic, ServiceImpact, TimelineResponse
 
 MOMENT_S = 5.0  # the interval between two samples
+KEPT_S = 86_400.0  # the history has the samples of this time
 GAP_S = 60.0  # samples that are further apart belong to different periods
 FAILURES_MAX = 10  # in one sample
 POINTS_MAX = 400  # in one series

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gslb.control.health.problems.observers import Disagreements
 from gslb.health.regions.evidence import Evidence
 from gslb.health.regions.quorum import SelfReportState
 from gslb.health.regions.region_reports import POOLS, PoolReport
@@ -711,6 +712,17 @@ def test_split_views_keep_failure_reasons():
     assert regions.own_failures() == {"us": "refused"}
     regions.evaluate(8)
     assert regions.split == {}
+
+
+def test_observers_that_differ_are_reported_only_after_a_failed_probe():
+    regions, disagreements = healthy(), Disagreements()
+
+    def count(failures):
+        hear_votes(regions, "edge-2", {"regions": {"eu": "down"}, "region_failures": failures}, 3.0)
+        regions.evaluate(3.0)
+        return len(disagreements.update(regions))
+
+    assert [count({}), count({"eu": "timeout"}), count({})] == [0, 1, 1]
 
 
 def test_one_other_observer_does_not_keep_a_region_down_that_has_recovered():

@@ -24,10 +24,10 @@ INCIDENT = Incident(text="eu fails", level="page", from_unix_s=100, to_unix_s=30
     ],
 )
 def test_the_impact_claims_only_what_was_counted(moments, text):
-    lines = milestones(INCIDENT, PERIODS[0], SPILLOVER, moments, 999)
+    lines = milestones(INCIDENT, PERIODS[:1], SPILLOVER, moments, 999)
     assert [line.text for line in lines if line.phase == "impact"][-1].startswith(text)
 
 
 def test_without_events_the_problem_is_the_cause_and_no_move_is_claimed():
-    cause, _, moved, *_ = milestones(INCIDENT, PERIODS[0], [], [], 999)
+    cause, _, moved, *_ = milestones(INCIDENT, PERIODS[:1], [], [], 999)
     assert (cause.text, moved.text) == ("region_degraded", "no move of clients was recorded")

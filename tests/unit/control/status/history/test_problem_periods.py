@@ -50,3 +50,8 @@ def test_the_periods_are_limited():
 def test_a_problem_does_not_end_by_becoming_a_symptom():
     cause = replace(PAGE, rule="region_down", symptoms=(SLOW.key,))
     assert (50, "ticket", 20) in recorded([[SLOW]] * 10 + [[cause]] * 10)
+
+
+def test_a_page_ends_as_the_symptom_of_a_ticket():
+    cause = replace(SLOW, rule="region_degraded", symptoms=(PAGE.key,))
+    assert (40, "page", 10) in recorded([[PAGE]] * 10 + [[cause]] * 10)
