@@ -14,6 +14,9 @@ It first says what the clients of the services get now, and since when. The firs
 Then it names the cause. Pages come before tickets, and within each the largest subject comes first:
 a site, a region or an edge, a pool, a server. If none of the above applies, the cause stands alone.
 
+A region that is down is worse than a spillover without errors, and than any recovery. It then comes
+first, with its own time.
+
 For example, Frankfurt has the primary database, and loses power at 03:02:
 
     www in new-york: 40 requests wait for a primary, since 03:02.
@@ -64,7 +67,7 @@ _RowsOf = Callable[[TrafficReport], Sequence[FailingService]]
 def client_impact(facts: ClusterFacts) -> ClientImpact:
     """Return the headline, and the gaps in its evidence."""
     unknown = _describe_gaps(facts)
-    impact = _evident_impact(facts)
+    impact = _evident_impact(facts, loss_first=True)
     return replace(impact, unknown=unknown) if impact else _without_impact(facts, unknown)
 
 
@@ -78,14 +81,26 @@ def impact_for_alerts(facts: ClusterFacts) -> str | None:
     return ". ".join(sentences) or None
 
 
-def _evident_impact(facts: ClusterFacts) -> ClientImpact | None:
+def _evident_impact(facts: ClusterFacts, *, loss_first: bool = False) -> ClientImpact | None:
     """Apply the rules 1 to 5, and add the cause."""
     # What the servers of a region deliver isn't the impact if its clients are served elsewhere.
     moves = spillovers(facts)
+    impact = _failing_or_waiting(facts, moves) or _unserved(facts)
+    if impact is None and moves:
+        impact = _of_spillover(facts, moves, 0)
+        losses = (one for one in facts.problems if one.rule == "region_down")
+        if loss_first and (loss := _largest(facts, losses)):
+            text = _describe_problem(facts, loss)
+            since_unix_s = _since(facts, loss)
+            return ClientImpact(
+                level="unknown",
+                text=text,
+                subject=loss.subject,
+                since_unix_s=since_unix_s,
+                cause=impact.text,
+            )
     impact = (
-        _failing_or_waiting(facts, moves)
-        or _unserved(facts)
-        or (_of_spillover(facts, moves, 0) if moves else None)
+        impact
         or _of_rows(facts, attrgetter("client_errors"), "of the requests get a 4xx status")
         or _of_rows(facts, attrgetter("slow"), "of the requests are slow")
     )
@@ -159,7 +174,7 @@ def _without_impact(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpact
     if minor := few or unanswered or _recovery(facts):
         # The measured problems are about a longer time, and would contradict it.
         cause = _largest(facts, [one for one in facts.problems if not _has_ended(facts, one)])
-        if cause is None or cause.level != "page":
+        if cause is None or (cause.level != "page" and cause.rule != "region_down"):
             return replace(minor, level=level, unknown=unknown)
     else:
         cause = _largest(facts, facts.problems)
@@ -180,7 +195,7 @@ def _without_impact(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpact
         if level == "ok":
             return ClientImpact(level=level, text=_NO_ERRORS, cause=text)
         unknown = [f"{_NO_ERRORS}, but excludes failed connections"]
-    since_unix_s = cause.since_unix_s if cause.state is ProblemState.ACTIVE else None
+    since_unix_s = _since(facts, cause)
     return ClientImpact(
         level=level, text=text, subject=cause.subject, since_unix_s=since_unix_s, unknown=unknown
     )
@@ -245,6 +260,18 @@ def _lost_edges(facts: ClusterFacts, problems: Iterable[ClusterProblem]) -> set[
         for rule, name in problem.symptoms
         if rule == "node_unreachable" and name in facts.edges
     }
+
+
+def _since(facts: ClusterFacts, problem: ClusterProblem) -> float | None:
+    """Return since when `_describe_problem` is true. It names all regions that are down."""
+    if problem.state is not ProblemState.ACTIVE:
+        return None
+    if problem.rule != "region_down":
+        return problem.since_unix_s
+    losses = (
+        one for one in facts.problems if (one.rule, one.level) == (problem.rule, problem.level)
+    )
+    return max(one.since_unix_s for one in losses if not one.stale)
 
 
 def _describe_problem(facts: ClusterFacts, problem: ClusterProblem) -> str:

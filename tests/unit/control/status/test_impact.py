@@ -91,6 +91,34 @@ def test_a_recovery_hides_no_other_page(rule, subject, text):
     assert headline_for([page], recovered=[FAILS]).text == text
 
 
+def lost(region, since_unix_s, level="page"):
+    return replace(
+        problem("down", level), rule="region_down", subject=about(region), since_unix_s=since_unix_s
+    )
+
+
+@pytest.mark.parametrize(
+    "traffic",
+    [
+        pytest.param({"recovered": [FAILS]}, id="errors that have ended"),
+        pytest.param({"forwarded": [["www", "slow", 0.5, 50, 0, {}, 0]]}, id="a spillover"),
+    ],
+)
+def test_a_region_that_has_just_died_comes_first_with_its_own_time(traffic):
+    found = headline_for([lost("us-east", NOW_S - 2)], **traffic)
+    assert (found.text.split(".")[0], found.since_unix_s) == ("us-east is down", NOW_S - 2)
+
+
+def test_a_recovery_does_not_hide_a_lost_region_that_is_still_a_ticket():
+    found = headline_for([lost("us-east", NOW_S - 2, "ticket")], recovered=[FAILS])
+    assert found.cause.startswith("us-east is down")
+
+
+def test_two_regions_are_down_since_the_loss_of_the_second():
+    found = headline_for([lost("us-east", NOW_S - 9000), lost("ap-south", NOW_S - 2)])
+    assert found.since_unix_s == NOW_S - 2
+
+
 def test_the_errors_of_a_few_networks_hide_nothing_else():
     few = ["api", 500.0, 0.9, NOW_S, [], True]
     assert headline_for(failing=[few]).level == "ok"
