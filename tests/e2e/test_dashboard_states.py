@@ -98,6 +98,20 @@ async def test_a_view_follows_a_drain_while_a_word_stays_selected(
         set_override(cluster.sandbox, target=target, action="auto")
 
 
+@pytest.mark.parametrize("view", ["servers/eu-west", "region/eu-west"])
+async def test_a_table_of_servers_shows_their_overrides_and_offers_their_end(cluster, page, view):
+    set_override(cluster.sandbox, target="eu-west/web/*", action="weight", percent=50)
+    set_override(cluster.sandbox, target="eu-west/web/web-2", action="down")
+    try:
+        await page.show(view)
+        await page.shows(r"web-2\t.*\t\d \u00d7 50 %\t.*\tEnd…")
+        await page.click("50 %")
+        await page.shows(r"This ends the override `weight:50 eu-west/web/\*`")
+    finally:
+        set_override(cluster.sandbox, target="eu-west/web/*", action="weight")
+        set_override(cluster.sandbox, target="eu-west/web/web-2", action="auto")
+
+
 async def test_no_selection_keeps_old_words_on_the_page(page):
     selections = await page.browser.look(
         """Promise.all([import("/page/draw.js"), import("/page/update.js")]).then(([{h}, {update}]) => {

@@ -174,8 +174,48 @@ export const isFailing = (server) => server.error_rate > ERROR_RATE_MAX;
 
 export const serverTarget = (server) => `${server.region}/${server.pool}/${server.server}`;
 
+/** The target of an override may have the wildcards * and ?, which match within one of its parts. */
+export function targetPattern(target) {
+  const source = target
+    .replace(/[^\w*?]/g, "\\$&")
+    .replaceAll("*", "[^@/]*")
+    .replaceAll("?", "[^@/]");
+  return new RegExp(`^${source}$`);
+}
+
+// By list of overrides: those of pools and servers with their patterns, the newest first.
+const serverOverrides = new WeakMap();
+
+// The override of a server's weight or else of its state. Its own precedes that of its pool.
+function overrideOf(server, { isWeight }) {
+  const { overrides } = state.cluster;
+  if (!serverOverrides.has(overrides)) {
+    const withPatterns = overrides
+      .filter(({ target }) => target.includes("/"))
+      .toSorted((a, b) => b.since_unix_s - a.since_unix_s)
+      .map((override) => [override, targetPattern(override.target)]);
+    serverOverrides.set(overrides, withPatterns);
+  }
+  const candidates = serverOverrides.get(overrides);
+  const find = (name) =>
+    candidates.find(
+      ([{ action }, pattern]) => action.startsWith("weight") === isWeight && pattern.test(name),
+    )?.[0];
+  return find(serverTarget(server)) ?? find(`${server.region}/${server.pool}`);
+}
+
+// A server's configured weight, and the share of it that an override leaves.
+function serverWeight(server) {
+  const override = overrideOf(server, { isWeight: true });
+  return [
+    link(overrideUrl("weight", serverTarget(server)), count(server.weight)),
+    override && [" × ", link(endUrl(override), `${override.action.split(":")[1]} %`, ".highlight")],
+  ];
+}
+
 function serverOverrideLink(server) {
-  if (server.state === "draining") return link(overrideUrl("auto", serverTarget(server)), "End…");
+  const override = overrideOf(server, { isWeight: false });
+  if (override) return link(endUrl(override), "End…");
   return link(overrideUrl("drain", serverTarget(server)), "Drain…");
 }
 
@@ -188,6 +228,7 @@ export const errorColumn = (title, rateOf, classes = "") => [
 
 /** The columns that all tables of servers have. */
 export const SERVER = {
+  weight: ["Weight", serverWeight, "number"],
   active: ["Active", (server) => count(server.active_requests), "number.desktop-only"],
   rate: ["Requests/s", (server) => count(server.requests_per_s), "number.desktop-only"],
   errors: errorColumn(AT_SERVERS, (server) => server.error_rate),

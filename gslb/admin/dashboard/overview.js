@@ -117,17 +117,19 @@ function summary() {
 
 const SUGGESTION_LABELS = {
   drain: "Drain…",
+  down: "Force down…",
   auto: "End the override…",
   "weight:auto": "Reset the weight…",
 };
 
 // The command that a problem suggests, with a button if the dashboard can do the same.
 function suggestedCommand({ command, override }) {
-  const label = SUGGESTION_LABELS[override?.action];
+  const action = override?.moves_sessions ? "down" : override?.action;
+  const label = SUGGESTION_LABELS[action];
   return h(
     "p.actions",
     {},
-    label && link(overrideUrl(override.action, override.target), label, ".button"),
+    label && link(overrideUrl(action, override.target), label, ".button"),
     h("code", {}, command),
   );
 }

@@ -34,7 +34,6 @@ import {
   recentPlot,
   regionIcon,
   section,
-  serverTarget,
   table,
   timestamp,
 } from "/page/components.js";
@@ -121,7 +120,7 @@ const SERVER_COLUMNS = [
   ["Server", serverNameCell, "wrap"],
   ["Address", (server) => server.address, "muted.desktop-only.large-only"],
   ["Last check", lastCheckCell, "desktop-only.text"],
-  ["Weight", (row) => link(overrideUrl("weight", serverTarget(row)), row.weight), "number"],
+  SERVER.weight,
   SERVER.active,
   SERVER.rate,
   SERVER.errors,

@@ -27,7 +27,7 @@ const COLUMNS = [
   ["Address", (server) => server.address, "muted.desktop-only"],
   ["State", (server) => server.state],
   ["Last check", lastCheck, "desktop-only.text"],
-  ["Weight", (server) => count(server.weight), "number.desktop-only"],
+  SERVER.weight.with(2, "number.desktop-only"),
   SERVER.active,
   SERVER.rate,
   SERVER.errors,

@@ -39,12 +39,15 @@ class CommandBuilder:
         If clients fail and aren't moved, also add why, since that decides whether to move them.
         """
         override = self._remedy(problem)
-        arguments = _arguments(override) if override else self._inspection(problem)
-        command = shlex.join(["gslb", *arguments]) if arguments else ""
         details = problem.details
         if (stay := self._stay_of(problem)) is not None:
             # The errors of a scanner are a ticket, and no reason for a drain.
-            details += stay.with_command if problem.level == "page" else stay.clauses
+            is_page = problem.level == "page"
+            details += stay.with_command if is_page else stay.clauses
+            override = override or (stay.remedy if is_page else None)
+        command = override.command if override else ""
+        if not override and (arguments := self._inspection(problem)):
+            command = shlex.join(["gslb", *arguments])
         return replace(problem, details=details, command=command, override=override)
 
     def _stay_of(self, problem: ClusterProblem) -> StayNote | None:
@@ -100,13 +103,3 @@ class CommandBuilder:
         if any(name in names for names in (config.regions, config.edges, config.services)):
             return ["history", "--subject", name]
         return []
-
-
-def _arguments(override: SuggestedOverride) -> list[str]:
-    match override.action:
-        case "drain":
-            return ["drain", override.target]
-        case "auto":
-            return ["undrain", override.target]
-        case "weight:auto":
-            return ["override", "weight", override.target, "auto"]

@@ -4,6 +4,7 @@ Each node reports its own problems, the worst first.
 """
 
 import re
+import shlex
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
@@ -27,10 +28,25 @@ _SEPARATORS = re.compile(r"[ /@]+")
 
 @dataclass(frozen=True, slots=True)
 class SuggestedOverride:
-    """A change of the overrides that ends a problem."""
+    """A change of the overrides that ends a problem, or moves its clients away."""
 
     target: str
     action: Literal["drain", "auto", "weight:auto"]
+    moves_sessions: Annotated[bool, doc("instead of a drain, the target is forced down")] = False
+
+    @property
+    def command(self) -> str:
+        """The command that makes it, quoted for a shell."""
+        match self.action:
+            case "drain" if self.moves_sessions:
+                arguments = ["override", "force", "down", self.target]
+            case "drain":
+                arguments = ["drain", self.target]
+            case "auto":
+                arguments = ["undrain", self.target]
+            case "weight:auto":
+                arguments = ["override", "weight", self.target, "auto"]
+        return shlex.join(["gslb", *arguments])
 
 
 @dataclass(frozen=True, slots=True)

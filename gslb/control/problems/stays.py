@@ -5,7 +5,6 @@ time until the next trial is current, and no command travels in a report.
 """
 
 import math
-import shlex
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -15,6 +14,7 @@ from gslb.common.report_fields import Entries, Name, ReportField, Row, UnixSecon
 from gslb.common.text import quoted
 from gslb.config.schema.config import Config
 from gslb.config.schema.services import ServiceSection
+from gslb.control.problems.merge import SuggestedOverride
 from gslb.health.overrides import Drain, TakeOut, Weight
 from gslb.health.passive.other_region import PAUSE_MAX_S
 from gslb.health.passive.spillover_controller import FAILED_MIN_FOR_DNS
@@ -48,6 +48,7 @@ _TEXTS = {
     StayReason.TRIAL_RUNNING: "a trial is testing whether another region serves them better",
     StayReason.TRIAL_LOST: "the last trial did not show that {other} serves them better",
 }
+_NOT_BETTER_ELSEWHERE = frozenset({StayReason.FULL, StayReason.NO_BETTER, StayReason.TRIAL_LOST})
 
 
 class StayRow(NamedTuple):
@@ -82,10 +83,13 @@ class DrainedSpare(NamedTuple):
     ends_holds: bool
 
     @property
+    def end(self) -> SuggestedOverride:
+        is_weight = isinstance(self.override, Weight)
+        return SuggestedOverride(self.override.target, "weight:auto" if is_weight else "auto")
+
+    @property
     def command(self) -> str:
-        if isinstance(self.override, Weight):
-            return shlex.join(["gslb", "override", "weight", self.override.target, "auto"])
-        return shlex.join(["gslb", "undrain", self.override.target])
+        return self.end.command
 
     @property
     def clauses(self) -> tuple[str, str]:
@@ -111,16 +115,29 @@ class StayNote:
 
     Attributes:
         clauses: The reason, and when the next trial is.
-        command: Moves the clients by hand. None if they have nowhere to go, or follow a leader.
-        spare: The only place for the clients. Its override must end before `command` is allowed.
+        move: Moves the clients by hand. None if they have nowhere to go, or follow a leader.
+        spare: The only place for the clients. Its override must end before `move` is allowed.
+        is_better_elsewhere: False if another region is known to be full, or to serve them no better.
     """
 
     region: str
     service: str
     pool: str
     clauses: tuple[str, ...]
-    command: str | None
+    move: SuggestedOverride | None
     spare: DrainedSpare | None = None
+    is_better_elsewhere: bool = True
+
+    @property
+    def command(self) -> str | None:
+        return self.move.command if self.move else None
+
+    @property
+    def remedy(self) -> SuggestedOverride | None:
+        """The change to make first, if one would help the clients."""
+        if self.spare:
+            return None if self.spare.ends_holds else self.spare.end  # their data may be stale
+        return self.move if self.is_better_elsewhere else None
 
     @property
     def with_command(self) -> tuple[str, ...]:
@@ -170,15 +187,15 @@ def _notes_of_node(
             wait_s = math.ceil(min(PAUSE_MAX_S, row.next_trial_unix_s - unix_s))
             clauses.append(f"the next trial is in {wait_s} s")
 
-        command = None
+        move = None
         if row.reason is not StayReason.NO_REGION and not follows_leader(service.steering):
             # A drain would leave sticky sessions where they fail. An override for only the service
             # would leave open connections there, because it changes nothing but the answers.
-            action = ["override", "force", "down"] if pools[row.pool].sticky else ["drain"]
-            command = shlex.join(["gslb", *action, region])
+            move = SuggestedOverride(region, "drain", moves_sessions=bool(pools[row.pool].sticky))
         spares = () if follows_leader(service.steering) else find_spares(row.service, region)
         spare = next(iter(spares), None)
-        yield StayNote(region, row.service, row.pool, tuple(clauses), command, spare)
+        is_better = row.reason not in _NOT_BETTER_ELSEWHERE
+        yield StayNote(region, row.service, row.pool, tuple(clauses), move, spare, is_better)
 
 
 def _reason(row: StayRow, service: ServiceSection) -> str:

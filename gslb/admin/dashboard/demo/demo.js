@@ -2,7 +2,7 @@
 // Only the edges of `gslb demo` serve this file.
 import { h } from "/page/draw.js";
 import { get, isUnauthorized, post, state } from "/page/api.js";
-import { actionLabel, endUrl, link } from "/page/components.js";
+import { actionLabel, endUrl, link, targetPattern } from "/page/components.js";
 
 const MEASURING_INTERVAL_MS = 200;
 const IDLE_INTERVAL_MS = 2000;
@@ -19,15 +19,6 @@ let pollTimer = 0;
 let latestRequest = 0;
 
 const seconds = (value) => `${value.toFixed(1)} s`;
-
-// The target of an override may have the wildcards * and ?.
-function targetPattern(target) {
-  const source = target
-    .replace(/[^\w*?]/g, "\\$&")
-    .replaceAll("*", "[^@]*")
-    .replaceAll("?", "[^@]");
-  return new RegExp(`^${source}$`);
-}
 
 // The override that keeps a region out of the DNS answers for a service, if there is one.
 function excludingOverride(region, service) {

@@ -40,3 +40,17 @@ def test_each_reason_has_words_and_a_command_if_there_is_another_region(config, 
 @pytest.mark.parametrize("field", ["service", "pool", "other"])
 def test_a_row_with_an_unknown_name_is_not_shown(config, field):
     assert texts(config, ROW._replace(**{field: "`rm -r /`"})) == []
+
+
+@pytest.mark.parametrize(
+    ("reason", "command"),
+    [
+        (StayReason.SPILLOVER_OFF, "gslb drain east"),
+        (StayReason.NO_BETTER, None),
+        (StayReason.FULL, None),
+        (StayReason.NO_REGION, None),
+    ],
+)
+def test_a_move_is_the_remedy_only_if_it_would_help(config, reason, command):
+    [note] = stay_notes({"east/a": [ROW._replace(reason=reason)]}, config, NOW)
+    assert (note.remedy and note.remedy.command) == command
