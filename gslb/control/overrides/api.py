@@ -13,6 +13,7 @@ from gslb.control.overrides.holds import is_replaced, stopped_by
 from gslb.control.overrides.models import Effect, OverrideList, OverrideRequest, RegionRisks
 from gslb.control.overrides.preview_responses import OverridePreview
 from gslb.control.overrides.previews import OverridePreviews
+from gslb.control.overrides.request_evidence import RequestEvidence
 from gslb.control.overrides.resolution import Facts, resolve
 from gslb.control.overrides.safety import (
     FailingServices,
@@ -21,7 +22,12 @@ from gslb.control.overrides.safety import (
 )
 from gslb.control.overrides.server_outlook import TABLE_LAG_S, ServerOutlook, Tables
 from gslb.control.overrides.validation import OverrideValidator
-from gslb.control.overrides.wording import expiry_effects, in_words, risk_effects
+from gslb.control.overrides.wording import (
+    earlier_failure_effects,
+    expiry_effects,
+    in_words,
+    risk_effects,
+)
 from gslb.control.plans.component import Plans
 from gslb.control.traffic.server_table import ServerRows
 from gslb.errors import ChangeRefused
@@ -46,9 +52,10 @@ class OverrideApi(Component):
             override from this node wouldn't reach them.
         server_tables: Fetches the tables of a region's nodes, which may take some seconds.
         failing: Returns what the regions report about their requests: see `WhatIf.failing`.
+        evidence: Knows more about these requests. Without it, `failing` alone decides, at once.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913
         self,
         context: NodeContext,
         plans: Plans,
@@ -61,6 +68,7 @@ class OverrideApi(Component):
         remote_servers: Callable[[], Sequence[str] | None],
         server_tables: Callable[[str], Awaitable[Mapping[str, ServerRows]]],
         failing: Callable[..., FailingServices],
+        evidence: RequestEvidence | None = None,
     ) -> None:
         self._context = context
         self._plans = plans
@@ -72,6 +80,7 @@ class OverrideApi(Component):
         self._remote_servers = remote_servers
         self._server_tables = server_tables
         self._failing = failing
+        self._evidence = evidence
 
     def add_routes(self, api: Operations) -> None:
         api.get("/overrides", "List the active overrides", self._list_overrides)
@@ -96,9 +105,11 @@ class OverrideApi(Component):
             risks=self._risks(request, servers),
         )
         preview = await self._previews.complete(verdict, request, proposed, servers)
-        return in_words(preview, request, self._expiry_effects(request))
+        warnings = [*await self._earlier_failures(request), *self._expiry_effects(request)]
+        return in_words(preview, request, warnings)
 
     async def _change(self, body: OverrideRequest) -> OverrideList:
+        await self._wait_for_reports(body)
         # The states of servers matter only while another region fails. At other times, and for the
         # servers of the failing region, a change must not wait for them.
         region = OverrideTarget.parse(body.target).region
@@ -106,10 +117,44 @@ class OverrideApi(Component):
         servers = None
         if is_critical and (body.undo or not body.is_removal):
             servers = await self._fetch_servers(self._validate(body))
+        earlier = await self._earlier_failures(body)
         response = self.apply(body, servers)
         if not body.lease:  # the next renewal restores a lease
             await self._context.directory.wait_before_response("overrides")
-        return response
+        return replace(response, effects=[*earlier, *response.effects])
+
+    async def _wait_for_reports(self, body: OverrideRequest) -> None:
+        """Wait until it is known whether the regions that a change relies on have just failed.
+
+        A drill is checked again at each renewal, and the clients of a failing region can't wait.
+        """
+        failing = self._failing()
+        region = OverrideTarget.parse(body.target).region
+        is_exempt = body.break_glass or body.lease or body.is_removal or failing.get(region)
+        others = {name for name in failing if not matches(region, name)}
+        if self._evidence is None or is_exempt or not others:
+            return
+        request, servers = self._validate(body), self._outlook({})
+        if self._violation(request, servers, self._leaders()):
+            return
+        all_failing = dict.fromkeys(others, self._plans.plan.services.keys())
+
+        def relies_on_them() -> bool:
+            return bool(self._violation(request, servers, {}, all_failing))
+
+        if relies_on_them():
+            # A command goes to each node in turn. The later ones soon hear of it from the first.
+            active = self._control.active()
+            await self._evidence.wait_for_reports(
+                others, unless=lambda: self._control.active() != active and not relies_on_them()
+            )
+
+    async def _earlier_failures(self, request: OverrideRequest) -> list[Effect]:
+        """Say what was failing when the override was set that a request ends."""
+        if self._evidence is None or not request.is_removal or request.lease:
+            return []
+        problems = await self._evidence.hidden_problems(request.target)
+        return [*earlier_failure_effects(problems, self._context.unix_s())]
 
     def apply(self, body: OverrideRequest, servers: ServerOutlook | None = None) -> OverrideList:
         """Set or remove an override, and return all active ones.
@@ -158,9 +203,13 @@ class OverrideApi(Component):
         return ServerOutlook(self._plans.config, self._plans.plan, tables, recent)
 
     def _violation(
-        self, request: OverrideRequest, servers: ServerOutlook, leaders: Mapping[str, Leadership]
+        self,
+        request: OverrideRequest,
+        servers: ServerOutlook,
+        leaders: Mapping[str, Leadership],
+        failing: FailingServices | None = None,
     ) -> str | None:
-        """Return the safety rule that a valid request would break."""
+        """Return the safety rule that a valid request would break. `failing` replaces the reports."""
         if request.action == "forward":  # a drill that forwards clients ends with a drain
             request = request.model_copy(update={"action": "drain"})
         facts = self._facts()
@@ -174,7 +223,7 @@ class OverrideApi(Component):
             proposed = servers.with_lost_pools(proposed)
         rules = safety_rules(self._plans.config)
         # A drill can end at any renewal, so it needn't fail for the errors of a deployment.
-        failing = self._failing(with_brief=not request.lease)
+        failing = failing or self._failing(with_brief=not request.lease)
         return SafetyCheck(facts, proposed, rules, leaders, failing).violation(new)
 
     def _expiry_effects(self, request: OverrideRequest) -> list[Effect]:
@@ -194,4 +243,7 @@ class OverrideApi(Component):
 
     def _risks(self, request: OverrideRequest, servers: ServerOutlook) -> RegionRisks:
         before, after = servers.predict(self._facts(), self._control.after(request).active)
-        return SafetyCheck(before, after.overrides, (), {}, self._failing(), after.evidence).risks()
+        failing = self._failing()
+        if self._evidence is not None:
+            failing = self._evidence.with_shared_pools(failing, servers)
+        return SafetyCheck(before, after.overrides, (), {}, failing, after.evidence).risks()

@@ -7,6 +7,9 @@ until its clients begin to return. Only a drill that is under way waits for `out
 deployment doesn't fail it. Scanners that ask an idle standby for broken URLs don't count. Without
 Redis, a node knows this for only about 30 services of each region.
 
+An override that would be refused if the other regions were failing first waits for their next
+reports: see request_evidence.py.
+
 Each service is judged alone. An override goes ahead, with a note, if a working region remains
 beside a failing one, or if the remaining regions have reported no recent requests.
 """

@@ -113,6 +113,15 @@ class ServerOutlook:
             for pool in sorted(self._empty_pools(region, after) - self._empty_pools(region, before))
         ]
 
+    def services_of(self, region: str, pools: set[str]) -> list[str]:
+        """Return the services whose main route in a region has only these pools."""
+        return [
+            name
+            for name in (self._plan.services if region in self._balancers else ())
+            if (routes := self._main_routes(region, name))
+            if all(own.missing_pools(pools) for own in routes)
+        ]
+
     def _regions(self, overrides: Collection[Override]) -> list[str]:
         """Return the regions in whose servers these overrides or a table can make a difference."""
         patterns = {one.parsed_target.region for one in overrides if one.parsed_target.pool}
@@ -124,10 +133,8 @@ class ServerOutlook:
             pools = self._balancers[region].pools
             empty = self._empty_pools(region, overrides)
             empty = {name for name in empty if with_primaries or not pools[name].role}
-            for name in self._plan.services if empty else ():
-                routes = self._main_routes(region, name)
-                if routes and all(own.missing_pools(empty) for own in routes):
-                    yield Drain(target=service_key(name, region), stamp=(0, 0, ""))
+            for name in self.services_of(region, empty) if empty else ():
+                yield Drain(target=service_key(name, region), stamp=(0, 0, ""))
 
     def _main_routes(self, region: str, service: str) -> list[Route]:
         """Return a service's main routes."""

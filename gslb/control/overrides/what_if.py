@@ -109,6 +109,35 @@ class WhatIf:
             failing[balancer.region] = own | failing.get(balancer.region, set())
         return failing
 
+    def failing_pools(self) -> dict[str, set[str]]:
+        """Return the pools in which the requests of any service fail, by region."""
+        pools = {
+            region: {row.pool for rows in by_service.values() for row in rows if row.is_failing}
+            for region, by_service in self._regions.health.pool_reports.items()
+        }
+        if (balancer := self._plans.plan.balancer) is not None:
+            own = self._publisher.status.pool_spillover
+            pools.setdefault(balancer.region, set()).update(
+                key.pool for key in own if own[key].is_failing
+            )
+        return {region: names for region, names in pools.items() if names}
+
+    def served_services(self, region: str) -> set[str]:
+        """Return those of a region's busiest services that its own servers serve without errors."""
+        peers = self._regions.health.peers.values()
+        reports = [one for peer in peers if peer.region == region and (one := peer.get(TRAFFIC))]
+        rows = [row for one in reports for row in one.services or ()]
+        forwarded = {row.service for one in reports for row in one.forwarded}
+        return {row.service for row in rows if not row.error_rate} - forwarded
+
+    def reported_at(self) -> dict[str, float]:
+        """Return when `failing` was last brought up to date, by region, on the monotonic clock."""
+        now = time.monotonic()
+        times = self._regions.health.reported_at(now)
+        if (balancer := self._plans.plan.balancer) is not None:
+            times[balancer.region] = now
+        return times
+
     def drained_spares(self) -> FindSpares:
         """Return a function that finds those of a service. It may be called for hundreds."""
         return cache(partial(drained_spares, self.facts(), self.failing()))

@@ -10,6 +10,7 @@ from dataclasses import replace
 from gslb.common.text import NAMES_MAX, counted, quoted, some_names
 from gslb.control.overrides.models import DrainCost, Effect, OverrideRequest, RegionRisks
 from gslb.control.overrides.preview_responses import OverridePreview, RegionLoadChange
+from gslb.control.status.history.models import PastProblem
 from gslb.health.overrides import ActiveOverride, Override
 from gslb.model import OverrideTarget, service_key
 from gslb.model.units import format_duration, rough_duration
@@ -18,7 +19,7 @@ NEGLIGIBLE_SHARE = 0.005  # it would be rounded to 0 %
 
 
 def in_words(
-    preview: OverridePreview, request: OverrideRequest, at_expiry: Sequence[Effect]
+    preview: OverridePreview, request: OverrideRequest, warnings: Sequence[Effect]
 ) -> OverridePreview:
     """Add the sentences and the command to the figures of a preview."""
     by_gain = sorted(preview.regions, key=lambda region: region.share - region.share_after)
@@ -32,7 +33,7 @@ def in_words(
     is_refused = bool(preview.violation) and not request.break_glass
     effects = [
         *safety_effects(preview, break_glass=request.break_glass),
-        *at_expiry,
+        *warnings,
         *(_replacement(one, request) for one in preview.replaces),
         *_lack_of_places(preview),
         *cost_effects(cost),
@@ -40,7 +41,7 @@ def in_words(
         *_capacity(preview, receivers),
     ]
     # Good news next to a refusal or a failing region would invite the change.
-    if preview.violation or preview.risks.failing:
+    if preview.violation or any(effect.level == "danger" for effect in effects):
         effects = [effect for effect in effects if effect.level != "ok"]
     is_pointless = request.is_removal and not preview.replaces
     return replace(
@@ -160,6 +161,20 @@ def risk_effects(risks: RegionRisks, verb: str = "gets") -> Iterator[Effect]:
             "unknown",
             f"Not checked: whether requests succeed in {some_names(risks.unchecked)}, "
             "because the node has no report of recent ones.",
+        )
+
+
+def earlier_failure_effects(problems: Sequence[PastProblem], unix_s: float) -> Iterator[Effect]:
+    """Yield a warning for each region that had one of these problems when it was taken out."""
+    by_region: dict[str | None, PastProblem] = {}
+    for problem in problems:
+        by_region.setdefault(problem.region, problem)
+    for region, problem in by_region.items():
+        yield Effect(
+            "danger",
+            f"{region} was failing when this override was set: {problem.headline or problem.text} "
+            f"({rough_duration(unix_s - problem.from_unix_s)} ago). "
+            "Health checks don't show whether that has been repaired.",
         )
 
 

@@ -378,6 +378,12 @@ class RegionHealth:
         """Return the state that a region reports; None without a fresh report."""
         return self._best_state(name, self._self_reports(self._fresh_peers(now))[name], now)
 
+    def reported_at(self, now: float) -> dict[str, float]:
+        """Return when the newest self-report of each region has arrived, if it is fresh."""
+        reports = self._self_reports(self._fresh_peers(now))
+        times = {name: max(one.at for one in own.values()) for name, own in reports.items()}
+        return {name: at for name, at in times.items() if now - at <= FRESH_S}
+
     def _best_state(
         self, name: str, reports: Mapping[str, SelfReport], now: float, *, is_drained: bool = False
     ) -> SelfReportState | None:
