@@ -5,6 +5,7 @@ The first of these applies:
 1. The node that ``--node`` names.
 2. The edges in the access file, which is beside the configuration directory.
 3. The nodes that run on this host, and the other nodes of their active configuration.
+4. Without any configuration, the nodes of a `gslb demo` that runs with the included sample.
 
 Files only help to find a running node, because they may be older or newer than what it uses.
 """
@@ -24,6 +25,7 @@ from gslb.cli import options
 from gslb.cli.answers import is_local, request_first
 from gslb.cli.layout import echo
 from gslb.cli.running_nodes import ask_node, nodes_of_loaded_files
+from gslb.common import packaged_data
 from gslb.config.files.texts import NAME_FOLDER, ConfigTexts, Revision
 from gslb.errors import GslbError
 from gslb.model import NodeId
@@ -92,6 +94,8 @@ def _find_nodes(directory: Path) -> list[NodeAddress]:
     installed = _installed_nodes() if directory == options.INSTALLED_DIRECTORY else []
     ask = cache(ask_node)
     listed = installed or nodes_of_loaded_files(directory, ask)
+    if not listed and directory == options.OWN_DIRECTORY and not os.access(directory, os.F_OK):
+        listed = nodes_of_loaded_files(packaged_data.regions_directory(), ask)
     if not listed:
         listed = nodes_in_files(directory, ask)
 

@@ -5,7 +5,9 @@ import pytest
 from gslb.admin import client
 from gslb.admin.configured_nodes import configured_nodes
 from gslb.cli.cluster import host_urls, node_urls, region_urls
+from gslb.cli.options import OWN_DIRECTORY
 from gslb.common.json_documents import to_json
+from gslb.common.packaged_data import regions_directory
 from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load_settings
 from gslb.control.status.config_api import _yaml_version
@@ -36,6 +38,19 @@ def test_regions_with_the_same_admin_address_are_asked_once(tmp_path, responses)
         "edge-2": "http://127.0.0.1:9480",
         "the region at 127.0.0.1:9471": REGION_URL,
     }
+
+
+@pytest.mark.parametrize("is_demo", [True, False])
+def test_without_a_configuration_only_a_demo_is_found(tmp_path, monkeypatch, responses, is_demo):
+    monkeypatch.chdir(tmp_path)
+    version = _yaml_version(ConfigTexts(regions_directory()).pack()) if is_demo else "another"
+    edge = {"name": "edge-1", "url": EDGE_URL, "is_edge": True}
+    responses[EDGE_URL] = {"node": "edge-1", "nodes": [edge], "yaml_version": version}
+    if is_demo:
+        assert node_urls(OWN_DIRECTORY, None) == {"edge-1": EDGE_URL}
+    else:
+        with pytest.raises(ConfigError):
+            node_urls(OWN_DIRECTORY, None)
 
 
 def test_a_running_node_replaces_the_names_and_addresses_in_the_files(tmp_path, responses):
