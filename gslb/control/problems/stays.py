@@ -83,13 +83,11 @@ class DrainedSpare(NamedTuple):
     ends_holds: bool
 
     @property
-    def end(self) -> SuggestedOverride:
-        is_weight = isinstance(self.override, Weight)
-        return SuggestedOverride(self.override.target, "weight:auto" if is_weight else "auto")
-
-    @property
     def command(self) -> str:
-        return self.end.command
+        is_weight = isinstance(self.override, Weight)
+        return SuggestedOverride(
+            self.override.target, "weight:auto" if is_weight else "auto"
+        ).command
 
     @property
     def clauses(self) -> tuple[str, str]:
@@ -134,10 +132,8 @@ class StayNote:
 
     @property
     def remedy(self) -> SuggestedOverride | None:
-        """The change to make first, if one would help the clients."""
-        if self.spare:
-            return None if self.spare.ends_holds else self.spare.end  # their data may be stale
-        return self.move if self.is_better_elsewhere else None
+        """`move`, if it would help. A spare may be broken, so its command needs its sentence."""
+        return self.move if self.is_better_elsewhere and not self.spare else None
 
     @property
     def with_command(self) -> tuple[str, ...]:

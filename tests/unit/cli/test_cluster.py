@@ -43,7 +43,9 @@ def test_regions_with_the_same_admin_address_are_asked_once(tmp_path, responses)
 @pytest.mark.parametrize("is_demo", [True, False])
 def test_without_a_configuration_only_a_demo_is_found(tmp_path, monkeypatch, responses, is_demo):
     monkeypatch.chdir(tmp_path)
-    version = _yaml_version(ConfigTexts(regions_directory()).pack()) if is_demo else "another"
+    sample = ConfigTexts(regions_directory())
+    load_settings(sample)
+    version = _yaml_version(sample.pack()) if is_demo else "another"
     edge = {"name": "edge-1", "url": EDGE_URL, "is_edge": True}
     responses[EDGE_URL] = {"node": "edge-1", "nodes": [edge], "yaml_version": version}
     if is_demo:

@@ -52,7 +52,7 @@ class _Course:
     """One fault from its beginning to its end, through all changes of its level and its rule.
 
     Attributes:
-        worst: The first of its most serious periods.
+        worst: The most serious of its periods, which gives it its title.
         region: The region whose traffic it concerns, if any.
         keys: Those of its problems, including the lesser ones that it has absorbed.
         to_s: Infinite while it lasts.
@@ -113,7 +113,8 @@ class _Course:
             self._relapses.append(later._first)
         if later._pages and (not self._pages or _from_s(later._first) < _from_s(self._first)):
             self._first = later._first
-        if later.rank()[:-1] > self.rank()[:-1]:
+        # Among equals, one that lasts has the current figures.
+        if (later.rank()[:-1], later.to_s == math.inf) > (self.rank()[:-1], self.to_s == math.inf):
             self.worst, self.traits = later.worst, later.traits
         self._pages += later._pages
         self._acute += later._acute
