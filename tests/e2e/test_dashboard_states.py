@@ -104,7 +104,7 @@ async def test_a_table_of_servers_shows_their_overrides_and_offers_their_end(clu
     set_override(cluster.sandbox, target="eu-west/web/web-2", action="down")
     try:
         await page.show(view)
-        await page.shows(r"web-2\t.*\t\d \u00d7 50 %\t.*\tEnd…")
+        await page.shows(r"web-2\t.*\t\d \u00d7 50\s%\t.*\tEnd…")
         await page.browser.look("document.querySelector('#main td a.highlight').click()")
         await page.shows(r"This ends the override `weight:50 eu-west/web/\*`")
     finally:
