@@ -56,6 +56,7 @@ from gslb.control.overrides.drills.component import DrillControl
 from gslb.control.overrides.pauses.api import PauseApi
 from gslb.control.overrides.pauses.component import PauseControl
 from gslb.control.overrides.previews import OverridePreviews
+from gslb.control.overrides.request_evidence import RequestEvidence
 from gslb.control.overrides.server_wait_api import ServerWaits
 from gslb.control.overrides.what_if import WhatIf
 from gslb.control.plans.component import Plans
@@ -205,9 +206,7 @@ class Components:
             # The views of the cluster for operators
             self._history,
             self._problem_events,
-            HistoryApi(
-                context, plans, self._history, self._problem_events, self.overrides.overrides
-            ),
+            self._history_api,
             DrillVerdictApi(context, plans, self._history),
             self.presence,
             self._cluster,
@@ -546,6 +545,9 @@ class Components:
 
         self._history = History(context, members)
         self._problem_events = ProblemEvents(context, self._problems)
+        self._history_api = HistoryApi(
+            context, plans, self._history, self._problem_events, self.overrides.overrides
+        )
         self._cluster = ClusterMonitor(
             context,
             plans,
@@ -591,4 +593,5 @@ class Components:
             remote_servers=self._server_tables.servers_elsewhere,
             server_tables=self._server_tables.fetch,
             failing=self.what_if.failing,
+            evidence=RequestEvidence(self.what_if, self._history_api.hidden_problems),
         )
