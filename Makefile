@@ -157,8 +157,8 @@ LOCK := .cache/uv/bin/uv --quiet pip compile --upgrade --universal --generate-ha
 OLDEST_PYTHON = $(firstword $(shell deploy/pythons list))
 lock: .cache/uv  ## lock the newest release of each package, with its hashes, in requirements*.txt; fails if a wheel is missing
 	$(LOCK) pyproject.toml --all-extras --output-file requirements-dev.txt
-	$(LOCK) pyproject.toml --extra build --extra demo --constraint requirements-dev.txt --output-file requirements-demo.txt
-	$(LOCK) pyproject.toml --extra build --constraint requirements-dev.txt --output-file requirements.txt
+	$(LOCK) pyproject.toml --extra build --extra tracing --extra demo --constraint requirements-dev.txt --output-file requirements-demo.txt
+	$(LOCK) pyproject.toml --extra build --extra tracing --constraint requirements-dev.txt --output-file requirements.txt
 	$(LOCK) --group tools --python-version $(OLDEST_PYTHON) --output-file .ci/requirements-tools.txt
 	$(LOCK) --group servers --python-version $(OLDEST_PYTHON) --output-file tests/lab/interop/servers/requirements.txt
 	PATH="$(CURDIR)/.cache/uv/bin:$$PATH" .ci/check-wheels requirements*.txt \

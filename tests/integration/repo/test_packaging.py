@@ -234,7 +234,7 @@ def test_the_lock_files_have_what_is_declared() -> None:
     assert "fakeredis" not in run
     assert all(hashes for _, hashes in development.values())
     for pins, declared in (
-        (run, PROJECT["dependencies"] + extras["build"]),
+        (run, PROJECT["dependencies"] + extras["build"] + extras["tracing"]),
         (demo, extras["demo"]),
         (development, [dependency for extra in extras.values() for dependency in extra]),
     ):
@@ -294,7 +294,8 @@ def test_contributing_explains_each_dependency_and_no_other() -> None:
     table = text.partition("| package | for |\n| --- | --- |\n")[2].partition("\n\n")[0]
     cells = re.findall(r"^\| ([^|(]+)", table, re.MULTILINE)
     explained = {normal(name.strip()) for cell in cells for name in cell.split(",")}
-    needed = PROJECT["dependencies"] + PROJECT["optional-dependencies"].get("demo", [])
+    extras = PROJECT["optional-dependencies"]
+    needed = PROJECT["dependencies"] + extras["demo"] + extras["tracing"]
     assert explained == {normal(Requirement(dependency).name) for dependency in needed}
 
 
@@ -355,7 +356,10 @@ def test_what_is_imported_is_declared_and_the_reverse() -> None:
     """A package that only comes along with another one may stop coming along; one that nobody uses is a burden."""
     declared = {normal(re.match(r"[\w.-]+", item)[0]) for item in PROJECT["dependencies"]}
     declared.add("fakeredis")  # in the extra `demo`: only the demo's own store imports it
-    assert imported() == declared
+    # OpenTelemetry's distributions share one import name, so those that come along look imported.
+    tracing = {Requirement(one).name for one in PROJECT["optional-dependencies"]["tracing"]}
+    assert tracing <= imported()
+    assert {name for name in imported() if not name.startswith("opentelemetry-")} == declared
 
 
 @pytest.mark.parametrize(
