@@ -53,8 +53,8 @@ def _on_region(plan: Plan) -> Iterable[Labels]:
 
 
 def _on_proxy(plan: Plan) -> Iterable[Labels]:
-    """One series on a region node, or on an edge that forwards requests."""
-    return ((),) if plan.balancer is not None or plan.forwarding.modes else ()
+    """One series on a region node, or on an edge that forwards or traces requests."""
+    return ((),) if plan.balancer is not None or plan.forwarding.modes or plan.tracing else ()
 
 
 def _per_pool(plan: Plan) -> Iterable[Labels]:
@@ -313,7 +313,7 @@ _ALL = (
     Metric(
         "gslb_frontdoor_active_connections",
         "gauge",
-        "Open client connections of the front door; after a forwarded request, "
+        "Open client connections of the front door; with `tracing` or after a forwarded request, "
         "`gslb_http_active_connections`.",
     ),
     # Both kinds of proxy
@@ -829,6 +829,12 @@ _ALL = (
         "gslb_acme_orders_total",
         "counter",
         "Orders that this edge has placed with the CA, by result: `issued` or `failed`.",
+        ("result",),
+    ),
+    _control(
+        "gslb_spans_total",
+        "counter",
+        "Spans of `tracing`, by result: `exported` or `dropped`.",
         ("result",),
     ),
     _control("gslb_worker_up", "gauge", "1 if the process is running.", ("role", "index")),

@@ -33,6 +33,9 @@ FIELDS = {
     "tries": kinds.INTEGER,
     "retry_seconds": kinds.SECONDS,
     "region_retry": kinds.TEXT,
+    "trace_id": kinds.TEXT,
+    "region": kinds.TEXT,
+    "user": kinds.TEXT,
 }
 # The lines of TCP connections also have these. In those of requests, they are empty.
 TCP_FIELDS = {"bytes_received": kinds.INTEGER}
@@ -41,6 +44,7 @@ TCP_FIELDS = {"bytes_received": kinds.INTEGER}
 HEADER_FIELDS = {"user_agent": "header:user-agent", "referer": "header:referer"}
 JSON_EXTENDED = "json_extended"
 VARIABLE_BYTES_MAX = 512
+USER_BYTES_MAX = 128
 # With this much for the target and all variables together, a line still fits into PIPE_BUF.
 CLIENT_BYTES_MAX = VALUE_BYTES_MAX + 2 * VARIABLE_BYTES_MAX
 
@@ -54,6 +58,8 @@ class Details(NamedTuple):
     tries: int = 1
     retry_seconds: float = 0.0  # the duration of all tries before the last one
     region_retry: str = ""  # "retry" or "hedge" if the response is that of a second region
+    trace_id: bytes = b""
+    user: bytes = b""  # whom a login has admitted
     variables: Sequence[bytes] = ()  # see `AccessLines.with_variables`
 
 
@@ -94,6 +100,7 @@ class AccessLines:
     Args:
         template: "json", "json_extended", or a template with FIELDS and variables.
         id_prefix: Precedes a request's number to form its ID.
+        region: That of the node; "" at an edge.
 
     Attributes:
         has_variables: Whether the lines have variables that are not among FIELDS.
@@ -102,7 +109,7 @@ class AccessLines:
         ValueError: If the template is invalid, with a message for its author.
     """
 
-    def __init__(self, template: str, id_prefix: bytes = b"") -> None:
+    def __init__(self, template: str, id_prefix: bytes = b"", region: str = "") -> None:
         is_json = template in (kinds.JSON, JSON_EXTENDED)
         tcp_template = json_template(FIELDS | TCP_FIELDS) if is_json else template
         if template == kinds.JSON:
@@ -120,8 +127,9 @@ class AccessLines:
         self.has_variables = bool(variables)
         self._variables_bytes_max = CLIENT_BYTES_MAX - (VALUE_BYTES_MAX if "target" in used else 0)
 
-        plain = {**FIELDS, "reason": "", "retry_seconds": "0", "region_retry": ""}
-        plain |= dict.fromkeys((*variables, *TCP_FIELDS), "")
+        fields = FIELDS | {"region": region}
+        plain = fields | {"reason": "", "retry_seconds": "0", "region_retry": ""}
+        plain |= dict.fromkeys(("trace_id", "user", *variables, *TCP_FIELDS), "")
         served = plain | {"request_id": id_prefix.decode("ascii") + kinds.HEXADECIMAL, "tries": "1"}
         redirected = plain | {"request_id": kinds.EMPTY, "tries": "0"}
         # The format of a record without `Details` depends on what it has in their place.
@@ -129,7 +137,7 @@ class AccessLines:
             int: LineFormat(template, served),
             NoneType: LineFormat(template, redirected),
         }
-        detailed = FIELDS | dict.fromkeys(variables, kinds.TEXT) | dict.fromkeys(TCP_FIELDS, "")
+        detailed = fields | dict.fromkeys(variables, kinds.TEXT) | dict.fromkeys(TCP_FIELDS, "")
         self._detailed_format = LineFormat(template, detailed)
         tcp = plain | {"request_id": "", "reason": kinds.TEXT} | TCP_FIELDS
         self._tcp_format = LineFormat(tcp_template, tcp)
@@ -177,10 +185,11 @@ class AccessLines:
 
     def _expand(self, time: bytes, details: Details, *others: Any) -> tuple[Any, ...]:
         """Return the values of a record, with its `Details` expanded into separate fields."""
-        request_id, reason, tries, retry_seconds, region_retry, variables = details
+        request_id, reason, tries, retry_seconds, region_retry, trace_id, user, variables = details
         variables = variables or [b""] * len(self._lookups)
         rare = reason.encode(), tries, retry_seconds, region_retry.encode()
-        return time, escaped(request_id), *others, *rare, *variables
+        user = user and escaped(user, USER_BYTES_MAX)
+        return time, escaped(request_id), *others, *rare, trace_id, user, *variables
 
 
 def _format_times(ends: Iterable[float]) -> list[bytes]:

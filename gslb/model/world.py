@@ -15,6 +15,7 @@ from gslb.model.pauses import Pause
 from gslb.model.regions import UNKNOWN_HOST, Location, OwnHost, Region, RegionAddresses
 from gslb.model.request_logs import RequestLogRule
 from gslb.model.steering import Claims, Service, State, below, closest
+from gslb.model.tracing import Tracing
 from gslb.model.traffic_weights import FULL_WEIGHT, PoolSpillover, ServicePool, TrafficWeight
 from gslb.model.zones import Zone, ZoneUpdates
 
@@ -62,6 +63,7 @@ class Plan:
         listeners: This node's HTTP listeners.
         access_log: For the proxy or the front door.
         query_log: For an edge's DNS server.
+        tracing: For the proxy or the front door.
         dns_rate_limit_bytes: An edge's `dns.rate_limit`.
         witness_zones: The zones that only this edge serves, if there are witnesses.
         witness_keys: See edge/dns/witness_queries.py. An edge accepts queries with any.
@@ -91,6 +93,7 @@ class Plan:
     own_host: OwnHost = UNKNOWN_HOST
     access_log: RequestLogRule | None = None
     query_log: RequestLogRule | None = None
+    tracing: Tracing | None = None
     dns_rate_limit_bytes: int = 0
     witness_zones: tuple[Zone, ...] = ()
     witness_keys: tuple[bytes, ...] = field(default=(), repr=False)

@@ -181,6 +181,18 @@ class FailedRequests(Message):
 
 
 @dataclass(frozen=True, slots=True)
+class NewSpans(Message):
+    """`count` finished spans, as JSON with commas between them: see common/spans.py.
+
+    The worker has `dropped` this many since its last message.
+    """
+
+    content: bytes
+    count: int
+    dropped: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class PoolUnreachable(Message):
     """A worker has just lost the last usable server of this pool."""
 

@@ -25,6 +25,7 @@ ways, and `regions/` makes the decisions.
 After a 101 response, `tunnel.py` takes over both connections. `long_connections.py` decides when tunnels
 and streams leave the region. Each HTTP/2 stream has a Connection of its own
 (`gslb/http/http2/`). The front door takes the same path, with steps that choose a region.
+With `tracing`, subclasses of the RequestHandler and the UpstreamRequest record spans: see `spans.py`.
 
 Each object changes only its own state, in methods that are named after events
 (tests/integration/repo/test_request_state.py checks this). These hold that of a request:

@@ -4,12 +4,20 @@ The checks of services are left out, but only by their signature: the probe toke
 read on the network, and would let a stranger hide any request.
 """
 
-from gslb.balancer.proxy.exchange import SWITCHING_PROTOCOLS, HttpExchange
+import re
+
+from gslb.balancer.proxy.exchange import HttpExchange, LoginAdmission
 from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.common.metrics import CLIENT_CLOSED
 from gslb.common.request_logs.request_log import RequestLog
 from gslb.http.access_lines import AccessLines, AccessRecord, Details
 from gslb.model import Server
+
+# Of the fields that a sign-on has set, these name the user, the better one first. Others may be tokens.
+_USER_FIELDS = (
+    re.compile(rb"(?im)^(?:[^:]*-)?user(?:name)?:[ \t]*+([^\r]+)"),
+    re.compile(rb"(?im)^(?:[^:]*-)?email:[ \t]*+([^\r]+)"),
+)
 
 
 def log_response(
@@ -28,10 +36,13 @@ def log_response(
     if (
         request.retries is not None
         or exchange.assigned_id
-        or exchange.placement.history.copy
+        or exchange.has_log_details
         or log.lines.has_variables
     ):
-        details = Details(exchange.request_id, region_retry=exchange.placement.retried_as)
+        retried_as = exchange.placement.retried_as
+        details = Details(exchange.request_id, "", 1, 0.0, retried_as)
+        if exchange.has_log_details:
+            details = _with_trace_and_user(details, exchange)
         if request.retries is not None:
             retry_s = request.tried_at - request.started
             details = details._replace(tries=len(request.retries.tried), retry_seconds=retry_s)
@@ -55,18 +66,29 @@ def log_response(
     log.add(record)
 
 
+def _with_trace_and_user(details: Details, exchange: HttpExchange) -> Details:
+    user = _user_of(exchange) if exchange.login_results else b""
+    return details._replace(trace_id=exchange.trace_id, user=user)
+
+
+def _user_of(exchange: HttpExchange) -> bytes:
+    """Return whom a login has admitted. What a client merely claims is never logged as its user."""
+    results = exchange.login_results.values()
+    identity = b"".join([one.identity for one in results if isinstance(one, LoginAdmission)])
+    for field in _USER_FIELDS:
+        if match := field.search(identity):
+            return match[1]
+    return exchange.verified_user()
+
+
 def log_closed(exchange: HttpExchange) -> None:
     """Log a request whose client connection was closed before the end of the response."""
-    request = exchange.request
     status = exchange.sent_status
-    reason = exchange.cancel_reason
-    if not reason and status != SWITCHING_PROTOCOLS:  # closing is how a tunnel normally ends
-        reason = "client_closed"
     log_unserved(
         exchange,
         status or CLIENT_CLOSED,
-        reason,
-        request.pool,
+        exchange.close_reason,
+        exchange.request.pool,
         sample=True,
         has_response=bool(status),
     )
@@ -99,9 +121,10 @@ def log_unserved(
     if sample and log.share < 1.0 and runtime.random() >= log.share:
         return
 
-    details = Details(
-        exchange.request_id, reason, len(exchange.tried), region_retry=exchange.placement.retried_as
-    )
+    retried_as = exchange.placement.retried_as
+    details = Details(exchange.request_id, reason, len(exchange.tried), 0.0, retried_as)
+    if exchange.has_log_details:
+        details = _with_trace_and_user(details, exchange)
     if log.lines.has_variables:
         details = log.lines.with_variables(details, exchange.variables())
     pool_name = ""

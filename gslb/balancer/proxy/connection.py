@@ -12,13 +12,12 @@ Measurements show that it is fast because of these choices:
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import ClassVar
 
 from gslb.balancer.proxy.abandoned import keep_slot_if_running
 from gslb.balancer.proxy.bodies.uploads import without_chunking
 from gslb.balancer.proxy.client_side import CLIENT_LEFT, ClientSide
 from gslb.balancer.proxy.departure import Departure
-from gslb.balancer.proxy.handler import RequestHandler, SharedComponents
+from gslb.balancer.proxy.handler import SharedComponents
 from gslb.balancer.proxy.phases import BEFORE_RESPONSE, COLLECTING, QUEUED, STREAMING, WAITING
 from gslb.balancer.retry_policy import SAFE_METHODS
 from gslb.common.tasks import Recovering
@@ -100,11 +99,8 @@ class Connection(ClientSide):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        self.handler = self._new_handler()
+        self.handler = self._shared.handler_type(self._shared, self)
         self.request = self.handler.request
-
-    def _new_handler(self) -> RequestHandler:
-        return RequestHandler(self._shared, self)
 
     # The path of every request
 
@@ -670,16 +666,15 @@ class Connection(ClientSide):
 class HeldConnection(Connection):
     """A connection that was opened while requests wait after a cold start: see start_hold.py.
 
-    Afterwards it turns into an `ordinary` one, so that no later request pays for a check.
+    Afterwards it turns into an ordinary one, so that no later request pays for a check.
     """
 
     __slots__ = ()
-    ordinary: ClassVar[type[Connection]] = Connection
 
     def _accept(self, data: bytes, head: RequestHead) -> None:
         runtime = self.runtime
         if not runtime.start_hold.is_active:
-            self.__class__ = self.ordinary  # type: ignore[assignment]  # it has the same slots
+            self.__class__ = Connection  # type: ignore[assignment]  # it has the same slots
             self._accept(data, head)
         elif head.target in REGION_PATHS or has_token(
             data[: head.end], runtime.clients.probe_tokens

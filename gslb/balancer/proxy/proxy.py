@@ -22,7 +22,7 @@ from gslb.balancer.proxy.auth.passwords import PasswordChecker
 from gslb.balancer.proxy.bodies.mirror import RequestMirroring
 from gslb.balancer.proxy.bodies.spool import SpoolStorage
 from gslb.balancer.proxy.connection import Connection, HeldConnection
-from gslb.balancer.proxy.handler import SharedComponents
+from gslb.balancer.proxy.handler import RequestHandler, SharedComponents
 from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.long_connections import LongConnections
 from gslb.balancer.proxy.phases import QUEUED, STREAMING
@@ -45,8 +45,10 @@ from gslb.balancer.proxy.servers.protocols import protocols_of
 from gslb.balancer.proxy.servers.sni import ConnectionsByName
 from gslb.balancer.proxy.servers.upstream import ConnectionSettings, ServerConnections
 from gslb.balancer.proxy.service_cells import ServiceCells
+from gslb.balancer.proxy.spans import SpanRecorder
 from gslb.balancer.proxy.sticky import StickySessions
 from gslb.balancer.proxy.streams import release_if_new_stream, report_blocking_streams
+from gslb.balancer.proxy.traced_handler import TracedHandler, change_class
 from gslb.balancer.selection.inflight import InflightCounters
 from gslb.balancer.self_report import self_report
 from gslb.balancer.server_stats import clear_loads
@@ -59,6 +61,7 @@ from gslb.http.scheduler import TurnWatch
 from gslb.http.sweeper import Sweep, surviving
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import Balancer, Plan, Pool, Status, World
+from gslb.model.tracing import Tracing
 
 # Deadlines are checked at this interval, so a timeout is late by this much at most, plus the time
 # that the sweep takes.
@@ -178,6 +181,7 @@ class Proxy:
         self.passwords = PasswordChecker(runtime.limit_log, clock)
         self._rules = self._new_rules()
         self._rules.logins = Logins(runtime, self.connector, self.failover, self.passwords)
+        self._spans = SpanRecorder(runtime, control.send_spans)
         self._shared = SharedComponents(
             runtime,
             self._rules,
@@ -189,6 +193,8 @@ class Proxy:
             self.meter,
             self._region_retries,
             self.primary_gate,
+            self._spans,
+            self._handler_type(is_traced=False),
         )
         self._long_connections = LongConnections(self._shared)
 
@@ -207,6 +213,9 @@ class Proxy:
             self.spillover,
             self.primary_gate,
         )
+
+    def _handler_type(self, *, is_traced: bool) -> type[RequestHandler]:
+        return TracedHandler if is_traced else RequestHandler
 
     def _stick_tables(self) -> dict[str, StickTable]:
         return {
@@ -271,6 +280,15 @@ class Proxy:
         self._sweep_waits()
         self.serve_queues()
 
+    def trace(self, tracing: Tracing | None) -> None:
+        """Apply `tracing` from the next request on, also to open connections."""
+        self._spans.share = tracing.sample if tracing else 0.0
+        kind = self._handler_type(is_traced=tracing is not None)
+        if kind is not self._shared.handler_type:
+            self._shared = self._shared._replace(handler_type=kind)
+            for connection in self.connections:
+                change_class(connection.handler, kind)
+
     def _primaries(self) -> tuple[object, ...]:
         """Return the facts that decide which regions may execute a service's writes."""
         failover = self.failover
@@ -310,6 +328,7 @@ class Proxy:
                 "gslb_http_tunnels",
             )
         ]
+        self.trace(plan.tracing)
         self._mirroring.configure(counters)
         self.lookups.configure(counters)
         self.meter.configure(plan)
@@ -623,6 +642,7 @@ class Proxy:
         self.connector.test_suspects(pools, now)
         runtime.sweeper.start(self.connector.dead_peers.sweep, now)
         self.reporter.sweep(now)
+        self._spans.flush()
         runtime.publish_bytes()
 
     def _publish_loads(self, now: float) -> Sweep:
@@ -810,6 +830,7 @@ class Proxy:
         self.runtime.sweeper.close()
         if self.runtime.access_log is not None:
             self.runtime.access_log.close(wait=True)
+        self._spans.flush()
         self.reporter.close()
         self.connector.close()
         self._mirroring.close()

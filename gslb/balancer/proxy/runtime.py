@@ -96,7 +96,7 @@ class Runtime(HttpServer):
             "access",
             plan.access_log,
             counters,
-            lambda template: AccessLines(template, self.id_prefix),
+            lambda template: AccessLines(template, self.id_prefix, balancer.region),
         )
         refused_metric = (
             "gslb_http_refused_total" if balancer.region else "gslb_frontdoor_requests_total"

@@ -207,6 +207,7 @@ def _compile_plan(config: Config, region: str | None, edge: str | None) -> Plan:
         own_host=own_host(config, region or edge, served.listen),
         access_log=served.access_log,
         query_log=node.dns.query_log if region is None else None,
+        tracing=config.tracing if served.listen else None,
         dns_rate_limit_bytes=node.dns.rate_limit if region is None else 0,
         witness_zones=compile_witness_zones(config, edge),
         witness_keys=witness_keys(config.cluster, config.secrets.cluster) if edge else (),

@@ -36,6 +36,7 @@ from gslb.model.admin_access import EDGE_ADMIN
 from gslb.model.keys import Hint, Section, WrittenAs, or_keyword, refusal
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.routes import UNLIMITED_BYTES
+from gslb.model.tracing import Tracing
 from gslb.model.types import (
     Address,
     ClusterKeys,
@@ -419,3 +420,6 @@ class ClusterFile(Section):
         ReloadSection(), description="what a reload may change for clients without a confirmation"
     )
     log: LogSection = Field(LogSection(), description="the node's own log")
+    tracing: Tracing | None = Field(
+        None, description="OpenTelemetry spans of HTTP requests: see docs/howto/tracing.md"
+    )

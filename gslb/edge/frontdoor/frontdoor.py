@@ -4,7 +4,7 @@ Most requests are plain: one regular expression, `modes.PLAIN_NAVIGATION`, valid
 them, and the response is prepared in advance.
 The `RequestParser` parses all other requests. If one must be forwarded instead
 (`modes.py`), the proxy takes over its connection (`forwarding.py`). So a connection that only gets
-redirects pays nothing for the proxy.
+redirects pays nothing for the proxy. With `tracing`, the proxy gets all connections.
 
 A redirect leads to the configured URL of a region, with the target appended as it came. A target
 starts with "/", so it can't change the authority. If a URL has a path, a target that could leave it
@@ -15,7 +15,9 @@ import asyncio
 import math
 import time
 from collections.abc import Callable
+from functools import partial
 from http import HTTPStatus
+from typing import cast
 
 from gslb.balancer.limits.buffers import MEMORY_DEFAULT_BYTES
 from gslb.balancer.proxy.reports.channel import NO_CONTROL, ControlChannel
@@ -47,6 +49,7 @@ from gslb.http.request_head import (
 )
 from gslb.model import Address, World
 from gslb.model.routes import ErrorPage
+from gslb.model.tracing import Tracing
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import client_unit
 
@@ -88,6 +91,7 @@ class FrontDoor(RedirectServer):
             control=control,
         )
         self.limit_log = self.proxy.runtime.limit_log
+        self._start_hold = self.proxy.runtime.start_hold
         self.swap(world, locator, counters)
 
     def swap(self, world: World, locator: Locator, counters: Counters) -> None:
@@ -101,6 +105,7 @@ class FrontDoor(RedirectServer):
         if not self.redirects.still_valid(world, locator):
             self.redirects = Redirects(world, locator, counters)
         self.proxy.steer(world, self.redirects, counters)
+        self._trace(world.plan.tracing)
         balancer = world.plan.forwarding.balancer
         self.head_s = balancer.timeouts.head_s
         self.keepalive_s = balancer.timeouts.keepalive_s
@@ -115,10 +120,20 @@ class FrontDoor(RedirectServer):
         self.cell_307 = counters.index("gslb_frontdoor_requests_total", code=307)
         self._active_cell = counters.index("gslb_frontdoor_active_connections")
 
+    def _trace(self, tracing: Tracing | None) -> None:
+        """Apply `tracing`. Only the proxy records spans, so the other connections have to end."""
+        self.proxy.trace(tracing)
+        self._new_connection: Callable[[bytes, str], asyncio.Protocol] = (
+            self.proxy.protocol if tracing else partial(FrontDoorConnection, self)
+        )
+        if tracing:
+            for connection in cast("set[FrontDoorConnection]", self.connections):
+                connection.close_after_response()
+
     def protocol(self, scheme: bytes = b"http", source: str = "") -> asyncio.Protocol:
-        if self.proxy.runtime.start_hold.is_active:
+        if self._start_hold.is_active:
             return self.proxy.protocol(scheme, source)  # it can hold a request, and also redirects
-        return FrontDoorConnection(self, scheme, source)
+        return self._new_connection(scheme, source)
 
     @property
     def active(self) -> int:
@@ -157,6 +172,9 @@ class FrontDoorConnection(RedirectConnection):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._voted_at = -math.inf
         super().connection_made(transport)
+
+    def close_after_response(self) -> None:
+        self.closing = True
 
     # The hot path
 

@@ -12,7 +12,7 @@ from gslb.node.worker.data_plane import DataPlane
 from gslb.node.worker.geo_locator import GeoLocator
 from gslb.node.worker.listeners import Listeners
 from gslb.runtime.context import NodeContext
-from gslb.runtime.messages import Message, NewKeys, NewTables, RequestSamples
+from gslb.runtime.messages import Message, NewKeys, NewSpans, NewTables, RequestSamples
 from gslb.runtime.shared_memory import Row
 
 
@@ -26,7 +26,8 @@ class FrontDoorPlane(DataPlane):
         self, context: NodeContext, index: int, row: Row, send: Callable[[Message], bool]
     ) -> None:
         self._control = ControlChannel(
-            send_request_samples=lambda samples, seconds: send(RequestSamples(samples, seconds))
+            send_request_samples=lambda samples, seconds: send(RequestSamples(samples, seconds)),
+            send_spans=lambda *spans: send(NewSpans(*spans)),
         )
         self._row = row
         self._unix_s = context.unix_s

@@ -29,6 +29,7 @@ from gslb.runtime.messages import (
     LimitUsage,
     Message,
     NewKeys,
+    NewSpans,
     NewUsers,
     Outcomes,
     PauseProgress,
@@ -143,6 +144,7 @@ class RegionPlane(DataPlane):
             send_used_sessions=lambda ids: send(UsedSessions(ids)),
             send_pause_progress=lambda *progress: send(PauseProgress(*progress)),
             send_drill_samples=lambda drill_id, counts: send(DrillSamples(drill_id, counts)),
+            send_spans=lambda *spans: send(NewSpans(*spans)),
         )
 
     def _on_wakeup(self) -> None:

@@ -120,6 +120,7 @@ def test_begin_resets_all_that_belongs_to_one_request():
     of_a_try = {"_connecting", "deadline", "phase", "server", "started", "tried_at", "upstream"}
     of_a_try |= {"connected_at", "inspects_response", "key"}
     released_at_the_end = {"deadlines", "spooled"}
+    of_a_try.add("trace")  # with `tracing`, each request gets a new one before its steps
     own = (
         set(UpstreamRequest.__slots__)
         - released_at_the_end

@@ -61,6 +61,9 @@ def test_json_has_all_fields():
         "tries": 1,
         "retry_seconds": 0,
         "region_retry": "",
+        "trace_id": "",
+        "region": "",
+        "user": "",
     }
 
 

@@ -20,6 +20,7 @@ from gslb.balancer.proxy.servers.connector import Connector
 from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.proxy.servers.upstream_request import SideRequestOwner, UpstreamRequest
 from gslb.balancer.proxy.service_cells import NO_HOST
+from gslb.balancer.proxy.traced_request import trace_side_request
 from gslb.common.logs import is_repeat
 from gslb.http.request_head import is_connection_login
 from gslb.http.response_head import ResponseHead
@@ -67,13 +68,14 @@ class Subrequest(SideRequestOwner):
         self.addresses = connection.addresses
         self.client_key = connection.client_key
         self._exchange = exchange
-        self._runtime = exchange.request.runtime
+        self._runtime = connection.runtime
         self._on_end = on_end
         self._has_ended = False
-        self._is_login = False
         self._head: ResponseHead
         self._writer = _BodyCollector(self._runtime, connection.writer.transport)
         self._request = UpstreamRequest(self, self, self._writer, connector)
+        if exchange.trace_id:
+            trace_side_request(self._request, exchange.request, is_sign_on=True)
 
     def send(
         self, pool: ProxyPool, deadlines: Deadlines, message: bytes, *, fails_open: bool

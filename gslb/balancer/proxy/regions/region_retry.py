@@ -37,6 +37,7 @@ from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.servers.connector import Connector
 from gslb.balancer.proxy.servers.upstream_request import SideRequestOwner, UpstreamRequest
 from gslb.balancer.proxy.sticky import StickySessions
+from gslb.balancer.proxy.traced_request import trace_side_request
 from gslb.balancer.region_retry_budget import RegionRetryBudget
 from gslb.balancer.retry_policy import SAFE_METHODS
 from gslb.balancer.routing.pool_services import PoolServices
@@ -232,6 +233,8 @@ class RegionRetry(SideRequestOwner):
         copy = UpstreamRequest(self, connection, writer, connector)
         copy.begin(exchange.request.number, exchange.method, exchange.host)
         copy.route_found(exchange.route.deadlines)
+        if exchange.trace_id:
+            trace_side_request(copy, exchange.request, is_sign_on=False)
         self._copy: UpstreamRequest | None = copy
 
     def send(self, forward: Forward) -> None:

@@ -19,7 +19,7 @@ def _unreachable(*_: object) -> bool:
 class ControlChannel:
     """Each function sends one message, and returns False if control is unreachable.
 
-    By default nothing is sent. The front door only reports what its clients have got.
+    By default nothing is sent. The front door only reports what its clients have got, and its spans.
 
     Control may refuse a message, or exit before it reads one. So no worker may depend on a message
     for long. A server that it has taken out returns unless control opens the breaker, a permit or a
@@ -36,6 +36,7 @@ class ControlChannel:
         send_used_sessions: Reports the sessions that are used while the region drains.
         send_pause_progress: Reports the requests of a service in the pause with this id.
         send_drill_samples: Reports the latest requests in the drill with this id.
+        send_spans: Hands over finished spans. Its arguments are the fields of NewSpans.
     """
 
     send_outcomes: Callable[[tuple[Outcome, ...]], bool] = _unreachable
@@ -48,6 +49,7 @@ class ControlChannel:
     send_used_sessions: Callable[[frozenset[bytes]], bool] = _unreachable
     send_pause_progress: Callable[[str, str, PauseCounts], bool] = _unreachable
     send_drill_samples: Callable[[str, Mapping[DrillGroup, DrillCounts]], bool] = _unreachable
+    send_spans: Callable[[bytes, int, int], bool] = _unreachable
 
 
 NO_CONTROL = ControlChannel()

@@ -7,7 +7,7 @@ failure, `RequestRetries.try_failed` does what `balancer/retry_policy.py` decide
 import math
 from collections.abc import Collection, Sequence
 from http import HTTPStatus
-from typing import Protocol
+from typing import Any, Protocol
 
 from gslb.balancer.proxy.phases import (
     AUTHENTICATING,
@@ -182,6 +182,7 @@ class UpstreamRequest:
         server: The server that counts this request, until `release_server`.
         private: The server connections that are reserved for this client. None until the client
             begins a login that a server may tie to a connection, such as NTLM.
+        trace: The RequestTrace of ../traced_request.py. It is set only if the exchange has a trace ID.
     """
 
     __slots__ = (
@@ -215,6 +216,7 @@ class UpstreamRequest:
         "server",
         "spooled",
         "started",
+        "trace",
         "tried_at",
         "upstream",
         "writer",
@@ -386,6 +388,9 @@ class UpstreamRequest:
         self._handler.response_done(status_line, self.runtime.clock() - self.started, server)
 
     # What the head says
+
+    def trace_began(self, trace: Any) -> None:
+        self.trace = trace
 
     def login_began(self) -> None:
         """Reserve server connections for this client: NTLM and Kerberos tie a login to a connection."""
