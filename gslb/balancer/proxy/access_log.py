@@ -39,10 +39,7 @@ def log_response(
         or exchange.has_log_details
         or log.lines.has_variables
     ):
-        retried_as = exchange.placement.retried_as
-        details = Details(exchange.request_id, "", 1, 0.0, retried_as)
-        if exchange.has_log_details:
-            details = _with_trace_and_user(details, exchange)
+        details = _details(exchange) if exchange.has_log_details else Details(exchange.request_id)
         if request.retries is not None:
             retry_s = request.tried_at - request.started
             details = details._replace(tries=len(request.retries.tried), retry_seconds=retry_s)
@@ -66,9 +63,15 @@ def log_response(
     log.add(record)
 
 
-def _with_trace_and_user(details: Details, exchange: HttpExchange) -> Details:
-    user = _user_of(exchange) if exchange.login_results else b""
-    return details._replace(trace_id=exchange.trace_id, user=user)
+def _details(exchange: HttpExchange, reason: str = "", tries: int = 1) -> Details:
+    return Details(
+        exchange.request_id,
+        reason,
+        tries,
+        region_retry=exchange.placement.retried_as,
+        trace_id=exchange.trace_id,
+        user=_user_of(exchange) if exchange.login_results else b"",
+    )
 
 
 def _user_of(exchange: HttpExchange) -> bytes:
@@ -121,10 +124,10 @@ def log_unserved(
     if sample and log.share < 1.0 and runtime.random() >= log.share:
         return
 
-    retried_as = exchange.placement.retried_as
-    details = Details(exchange.request_id, reason, len(exchange.tried), 0.0, retried_as)
     if exchange.has_log_details:
-        details = _with_trace_and_user(details, exchange)
+        details = _details(exchange, reason, len(exchange.tried))
+    else:
+        details = Details(exchange.request_id, reason, len(exchange.tried))
     if log.lines.has_variables:
         details = log.lines.with_variables(details, exchange.variables())
     pool_name = ""

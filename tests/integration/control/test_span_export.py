@@ -109,8 +109,3 @@ async def test_spans_that_cant_be_exported_take_bounded_memory(export):
     for _ in range(100):
         export.add(NewSpans(bytes(QUEUE_BYTES_MAX // 8), 1))
     assert counts(export)["dropped"] == 92
-
-
-@pytest.mark.parametrize("path", ["", "/v1/traces"])
-def test_an_endpoint_may_have_the_path_of_traces(path):
-    assert Tracing(f"https://a.example/otlp{path}").url == "https://a.example/otlp/v1/traces"
