@@ -17,7 +17,7 @@ SAMPLED = 0x01
 RANDOM = 0x02  # the trace ID is random (Level 2). Any other flag must not be passed on.
 DECIDED = b"X-Forwarded-Sampling: decided\r\n"
 
-_FIELD = re.compile(rb"(?<=\n)(?i:traceparent):([^\r]*+)\r\n")
+_FIELD = re.compile(rb"(?<=\n)(?i:traceparent):([^\n]*+)\n")
 _BOTH_FIELDS = re.compile(rb"(?<=\n)(?i:trace(?:parent|state)):[^\n]*+\n")
 _has_either = re.compile(rb"\n(?i:trace(?:parent|state)):").search
 _has_decided = re.compile(rb"\n(?i:x-forwarded-sampling):").search
@@ -87,7 +87,7 @@ def join_trace(message: bytes, share: float, *, is_trusted: bool) -> tuple[Trace
 
 
 def _parse(values: list[bytes]) -> TraceContext | None:
-    match = _match_value(values[0].strip(b" \t")) if len(values) == 1 else None
+    match = _match_value(values[0].strip(b" \t\r")) if len(values) == 1 else None
     if match is None:
         return None
     return TraceContext(match[1], match[2], int(match[3], 16) & (SAMPLED | RANDOM))
