@@ -27,7 +27,7 @@ from tests.lab.bench.breadth import summary
 from tests.lab.bench.cluster import GSLB
 from tests.lab.bench.comparison import Options, Row, say
 from tests.lab.bench.machine import LOAD_CORE, NotMeasuredError, Processes, interrupted
-from tests.lab.bench.proxy import idle, instructions, latency, measure
+from tests.lab.bench.proxy import idle, instructions, latency, measure, tracing
 from tests.lab.bench.proxy.scenarios import SCENARIOS
 from tests.lab.bench.proxy.servers import PEERS
 from tests.support.hosts.private_network import enter_private_network
@@ -38,6 +38,7 @@ PROXY_GROUPS = {
     "idle": idle.rows,
     "memory": measure.memory_rows,
     "instructions": instructions.rows,
+    "tracing": tracing.rows,
     "breadth": breadth.rows,
     "commands": commands.rows,
 }

@@ -136,6 +136,17 @@ def _counts_table(rows: Sequence[Row]) -> str:
     return _markdown(lines)
 
 
+def _tracing_table(rows: Sequence[Row]) -> str:
+    lines = [
+        ["a request with", "CPU time of the worker", "of the whole node", "bytecode instructions"],
+        ["---"] + ["---:"] * 3,
+    ]
+    for times, counts in zip(rows[::2], rows[1::2], strict=True):
+        instructions = f"{round(counts.figures['gslb'], -1):,.0f}"
+        lines.append([times.what, *_medians(times, ("gslb", "whole node")), instructions])
+    return _markdown(lines)
+
+
 def _commands_table(rows: Sequence[Row]) -> str:
     names = "gslb", "HAProxy"
     lines = [["CPU time", *names], ["---", "---:", "---:"]]
@@ -151,6 +162,7 @@ def _medians(row: Row, names: Sequence[str]) -> list[str]:
 SECTIONS = {
     "breadth": ("breadth", _breadth_tables),
     "instructions": ("counts", _counts_table),
+    "tracing": ("tracing costs", _tracing_table),
     "commands": ("commands", _commands_table),
     "latency": ("latencies", _latency_table),
     "idle": ("idle costs", _idle_table),

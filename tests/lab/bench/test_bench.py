@@ -195,6 +195,7 @@ def test_publishing_replaces_the_results_and_keeps_the_rest(tmp_path):
         "cpu": [row] * len(SCENARIOS),
         "memory": [memory],
         "instructions": [row] * 2,
+        "tracing": [Row("spans", "µs", {"gslb": 80, "whole node": 200}), row],
         "footprint": [memory] * 2,
         "dns": [row] * 3,
         "latency": [Row("a latency", "µs", figures, row.samples)],
@@ -212,6 +213,7 @@ def test_publishing_replaces_the_results_and_keeps_the_rest(tmp_path):
     assert "| dear | 80 µs |  |  |  | 10 µs | 8.0 |\n| cheap |" in text
     assert "| a command | 300 µs |  |" in text
     assert "| a row | 90 | 90 |" in text
+    assert "| spans | 80 µs | 200 µs | 90 |" in text
     assert "| full stack" not in text
     readme = " ".join((tmp_path / "README.md").read_text().split())
     assert "2 times that of nginx over 1 kinds, 0.5 times that of Caddy over 1. The worst" in readme

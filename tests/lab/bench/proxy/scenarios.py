@@ -24,6 +24,7 @@ class Scenario:
         in_flight: The number of users that wait for a response at a time.
         connections_max: The limit of HAProxy, and of nginx, which allocates memory for it in advance.
         keeps_idle: gslb and HAProxy keep silent connections for an hour, and also listen for TCP.
+        tracing: gslb's setting of that name.
     """
 
     title: str
@@ -35,6 +36,7 @@ class Scenario:
     in_flight: int = 32
     connections_max: int = 2000
     keeps_idle: bool = False
+    tracing: tuple[tuple[str, str], ...] = ()
 
 
 SCENARIOS = {

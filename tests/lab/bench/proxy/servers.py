@@ -230,6 +230,8 @@ def _start_node(
         "zones": {HOST: {"nameservers": {"ns1": [site.address]}}},
         "services": {HOST: {"regions": ["eu"], "steering": ["failover"]}},
     }
+    if site.scenario.tracing:
+        cluster["tracing"] = dict(site.scenario.tracing)
     region = {"region": "eu", "location": {"latitude": 53.3, "longitude": -6.3}} | region
     for key in keys:
         site.write(f"{name}/{key}.key", secrets.token_hex(32))
