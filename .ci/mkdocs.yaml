@@ -56,6 +56,7 @@ nav:
       - Operate:
           - Respond to an alert: howto/paged.md
           - Status and dashboard: howto/status.md
+          - Tracing: howto/tracing.md
           - Apply a change: howto/apply.md
           - Manage servers: howto/servers.md
           - Deploy your application: howto/rolling-deployment.md

@@ -87,6 +87,7 @@ from gslb.control.status.query_rate import QueryRate
 from gslb.control.status.server_history_api import ServerHistoryApi
 from gslb.control.status.server_table_api import ServerTables
 from gslb.control.traffic.sampler import TrafficSampler
+from gslb.control.traffic.span_export import SpanExport
 from gslb.health.probing.prober import Prober
 from gslb.model import ServerKey, ZoneUpdates
 from gslb.node.first_checks import FirstChecks
@@ -228,6 +229,7 @@ class Components:
             self._server_tables,
             ServerHistoryApi(context, plans, self._server_history, self.members),
             QueryRate(context, plans),
+            SpanExport(context, publisher),
             ConfigApi(context.node, plans),
             # Overrides
             self.drain,

@@ -491,6 +491,7 @@ class RulesSection(Section):
     sign_on_open: AlertRule = _row(
         AlertRule(), "the sign-on service of `auth.forward` admits a request without a login"
     )
+    tracing_failing: AlertRule = _row(AlertRule(for_s=300.0), "a node can't export its spans")
     capacity_short: CapacityRule = _row(
         CapacityRule(for_s=15.0),
         "too little capacity is left: of a region's servers or targets, or of all regions together. The last two page",

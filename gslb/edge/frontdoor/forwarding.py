@@ -12,7 +12,6 @@ A connection is handed over to this module with its first forwarded request, and
 this module also has to redirect later requests on that connection.
 """
 
-import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from http import HTTPStatus
@@ -20,7 +19,6 @@ from itertools import chain
 from typing import cast
 
 from gslb.balancer.primary_wait import FAILOVER_LAG_S, RETRY_DELAY_S
-from gslb.balancer.proxy.connection import Connection, HeldConnection
 from gslb.balancer.proxy.exchange import (
     CompiledRoute,
     HttpExchange,
@@ -39,6 +37,7 @@ from gslb.balancer.proxy.reports.channel import ControlChannel
 from gslb.balancer.proxy.reports.outcome_reporter import ERROR_LABELS
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.servers.pool import ProxyPool
+from gslb.balancer.proxy.traced_handler import TracedHandler
 from gslb.balancer.routing.location import has_mark, without_mark
 from gslb.balancer.routing.rewrite import own_response_edits
 from gslb.balancer.routing.route_fields import route_edit
@@ -160,13 +159,8 @@ class ForwardingProxy(Proxy):
         if down != was_down or (was_down and held != old_held):
             self._abandon_regions(down | was_down.intersection(chain(*held.values())))
 
-    def protocol(
-        self, scheme: bytes = b"http", source: str = "", listener_address: str = ""
-    ) -> asyncio.Protocol:
-        del listener_address  # only the routes of a region match listeners
-        if self.runtime.start_hold.is_active:
-            return HeldForwardingConnection(self._shared, scheme, source)
-        return ForwardingConnection(self._shared, scheme, source)
+    def _handler_type(self, *, is_traced: bool) -> type[RequestHandler]:
+        return TracedForwardingHandler if is_traced else ForwardingHandler
 
     def _new_rules(self) -> Rules:
         return ForwardingRules(self)
@@ -516,22 +510,6 @@ class ForwardingRules(Rules):
         )
 
 
-class ForwardingConnection(Connection):
-    """A client connection on which a request was forwarded."""
-
-    __slots__ = ()
-
-    def _new_handler(self) -> RequestHandler:
-        return ForwardingHandler(self._shared, self)
-
-
-class HeldForwardingConnection(HeldConnection, ForwardingConnection):
-    """A client connection that was opened while requests wait after a cold start."""
-
-    __slots__ = ()
-    ordinary = ForwardingConnection
-
-
 class ForwardingHandler(RequestHandler):
     """Sends each request to the region that steering has chosen, and to the next if that fails."""
 
@@ -640,6 +618,12 @@ class ForwardingHandler(RequestHandler):
         pool.failed(ERROR_LABELS[reason])
         pool.cells[pool.retries] += 1
         self._send(pool, choice)
+
+
+class TracedForwardingHandler(TracedHandler, ForwardingHandler):
+    """A ForwardingHandler that records spans."""
+
+    __slots__ = ()
 
 
 def _with_balancer(plan: Plan) -> Plan:
