@@ -110,6 +110,15 @@ class SqliteFile:
             for suffix in SIDE_FILES:
                 self.path.with_name(self.path.name + suffix).unlink(missing_ok=True)
 
+    def _used_bytes(self) -> int:
+        """Return the size of the file without its free pages, which SQLite reuses before it grows."""
+        assert self._connection is not None
+        pages, free_pages, page_size = (
+            self._connection.execute(f"PRAGMA {name}").fetchone()[0]
+            for name in ("page_count", "freelist_count", "page_size")
+        )
+        return int((pages - free_pages) * page_size)
+
     def _check_space(self) -> None:
         if self.spare_bytes:
             disk = os.statvfs(self.path.parent)

@@ -24,6 +24,8 @@ These are the main files:
                           the servers that aren't in the configuration
     metrics.db, timeline.db
                           the histories of the servers and of the cluster
+    availability.db, hour-sums
+                          an edge's sums for reports, and the last ones of a node that has stopped
 """
 
 import contextlib
@@ -87,6 +89,7 @@ StateFileName = Literal[
     "dnssec-keys",
     "claims",
     "delegations",
+    "hour-sums",
 ]
 _NODE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,199}", re.ASCII)
 _SECRET = re.compile(rf"[0-9a-f]{{{2 * SECRET_BYTES}}}", re.ASCII)

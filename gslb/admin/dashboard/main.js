@@ -22,6 +22,7 @@ import { serversView } from "/page/servers.js";
 import { nodesView } from "/page/nodes.js";
 import { overridesView } from "/page/overrides.js";
 import { timelineView } from "/page/timeline.js";
+import { reportView } from "/page/report.js";
 
 // By the first segment of the URL fragment. `render` takes the other segments, and returns the
 // content. A view is rendered again after `refresh_ms`, and unless it `isCostly`, at once when
@@ -34,6 +35,7 @@ const VIEWS = {
   nodes: nodesView,
   overrides: overridesView,
   time: timelineView,
+  report: reportView,
 };
 const TOKEN_FRAGMENT = /^#token=(\S+)/;
 // A view whose refresh is this much overdue says how old it is.

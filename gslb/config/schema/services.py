@@ -359,6 +359,13 @@ class ServiceSection(Section):
         WrittenAs(Literal["all", "primary", "last_good"], _FallbackForm),
         Hint("`all`, `primary`, `last_good` or `{fallback: [addresses]}`"),
     ] = Field("all", validate_default=True, description="the answer if no region is up")
+    objective: Annotated[Share, ShareRange("1%", "99.9999%")] | None = Field(
+        None,
+        description=(
+            "the share of its requests that should succeed, such as `99.99%`; `gslb report` shows "
+            "the error budget that is left"
+        ),
+    )
     drill: DrillRequestSection = Field(
         DrillRequestSection(), description="the request with which drills check a region"
     )

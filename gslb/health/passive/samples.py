@@ -170,6 +170,8 @@ class RequestSample(NamedTuple):
         unanswered: The `counts.unanswered`, in the form of `overdue`. See unanswered.py.
         served_slowly: Like `slow_answers`, for the slow requests that were answered without
             waiting in our queue. The time of their upload counts, too.
+        own: For BY_NODE, what no other group has: gslb's own responses, and the failures that say
+            nothing about a pool.
     """
 
     group: RequestGroup
@@ -183,6 +185,7 @@ class RequestSample(NamedTuple):
     slow_answers: tuple[bytes, ...] = ()
     unanswered: tuple[Vote, ...] = ()
     served_slowly: tuple[bytes, ...] = ()
+    own: RequestCounts = RequestCounts()
 
 
 def by_network(votes: Iterable[Vote]) -> list[Vote]:

@@ -108,6 +108,12 @@ class VoteTally:
     def requests(self) -> int:
         return sum(tally.requests for tally in self._networks.values()) - self._passed_on
 
+    @property
+    def counts(self) -> RequestCounts:
+        slow = sum(tally.slow for tally in self._networks.values())
+        unanswered = sum(vote.failed for vote in self._unanswered.values())
+        return RequestCounts(self.requests, slow, self._failed, unanswered)
+
     def add_good(self, network: int, target: bytes, waited_s: float = 0.0) -> None:
         """Count a response that has begun in time, and is no error. This is on the hot path."""
         tally = self._networks[network]
@@ -215,9 +221,7 @@ class VoteTally:
             allowances: How many requests each network may still add to the load. This method
                 subtracts the requests that it counts. With None, no load is measured.
         """
-        slow = sum(tally.slow for tally in self._networks.values())
-        unanswered_count = sum(vote.failed for vote in self._unanswered.values())
-        counts = RequestCounts(self.requests, slow, self._failed, unanswered_count)
+        counts = self.counts
         load = 0.0
         if allowances is not None:
             for network, tally in self._networks.items():

@@ -1,7 +1,9 @@
 """The requests that a drill sends to the admin API of an edge."""
 
+import contextlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from gslb.admin import client
 from gslb.admin.access_file import AdminUrl
@@ -40,7 +42,9 @@ class DrilledEdge:
         """Return the Unix time by the edge's clock, which also timestamps its events."""
         return client.request(self.url, "/cluster", ClusterResponse).at
 
-    def record_verdict(self, region: str, verdict: str, reason: str) -> None:
+    def record_verdict(
+        self, region: str, verdict: str, reason: str, recovery_s: float | None = None
+    ) -> None:
         """Add `passed`, `failed` or `inconclusive` to the history of all nodes."""
         body = {
             "region": region,
@@ -48,7 +52,13 @@ class DrilledEdge:
             "reason": reason[:TEXT_MAX],
             "author": client.operator(),
         }
-        client.request_json(self.url, "/drill-verdicts", method="POST", body=body)
+        post = partial(client.request_json, self.url, "/drill-verdicts", method="POST")
+        if recovery_s is not None:
+            # During an upgrade, the edge may not know this key yet. The verdict matters more.
+            with contextlib.suppress(client.NodeRefused):
+                post(body=body | {"recovery_s": recovery_s})
+                return
+        post(body=body)
 
     def is_fenced_in(self, service: str, address: str, region: str) -> bool:
         """Return whether a fence leaves the client at `address` no other region than `region`."""

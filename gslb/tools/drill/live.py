@@ -32,6 +32,7 @@ from gslb.model.identifiers import region_of_node
 from gslb.tools.drill.lease import DrillInterrupted, DrillLease, UnexpectedPage
 from gslb.tools.drill.live_report import LiveReport, dashboard_url, describe_step
 from gslb.tools.drill.preflight import Preflight, failed_probes, preview_loss
+from gslb.tools.drill.recovery import RecoveryTimer
 from gslb.tools.drill.report import DrillSpec
 from gslb.tools.drill.steps import Conditions, DrillSteps, Step
 
@@ -149,8 +150,9 @@ class LiveDrill:
         """Run all steps. The override is removed in any case, or else expires."""
         started_unix_s = self._lease.edge.unix_s()
         steps = DrillSteps(self._conditions, time.monotonic())
+        timer = RecoveryTimer(time.monotonic())
         try:
-            self._run_steps(steps, progress)
+            self._run_steps(steps, timer, progress)
         except DrillInterrupted as error:
             # The other regions may have collapsed under the clients that they got.
             is_caused = isinstance(error, UnexpectedPage) or self._is_receiver_down()
@@ -158,10 +160,12 @@ class LiveDrill:
             verdict: Verdict = "failed" if has_failed else "inconclusive"
             steps.abort(verdict, str(error), time.monotonic())
         finally:
-            self._finish(steps, progress)
+            self._finish(steps, timer.recovery_s, progress)
         return self._report(steps, revision, started_unix_s)
 
-    def _finish(self, steps: DrillSteps, progress: Callable[[str], None]) -> None:
+    def _finish(
+        self, steps: DrillSteps, recovery_s: float | None, progress: Callable[[str], None]
+    ) -> None:
         has_passed = steps.outcome is not None and steps.outcome.verdict == "passed"
         try:
             self._lease.release(has_passed=has_passed)
@@ -175,15 +179,19 @@ class LiveDrill:
         assert steps.outcome is not None
         verdict, reason, _ = steps.outcome
         try:
-            self._lease.edge.record_verdict(self._spec.region, verdict, reason)
+            self._lease.edge.record_verdict(self._spec.region, verdict, reason, recovery_s)
         except client.RequestFailed as error:
             progress(f"warning: the verdict is missing from the history: {error}")
 
-    def _run_steps(self, steps: DrillSteps, progress: Callable[[str], None]) -> None:
+    def _run_steps(
+        self, steps: DrillSteps, timer: RecoveryTimer, progress: Callable[[str], None]
+    ) -> None:
         feed = CountFeed(self._nodes, time.monotonic())
         while steps.outcome is None:
             step = steps.step
             self._set_override(step)
+            if step.changes_dns:
+                timer.dns_changed(time.monotonic())
             if steps.reports:
                 progress(f"  {describe_step(steps.reports[-1])}")
             if len(steps.reports) == 1 and (forecast := steps.forecast()):
@@ -198,7 +206,9 @@ class LiveDrill:
                 self._lease.renew_if_due()
                 nodes = self._lease.counts()
                 now = time.monotonic()
-                steps.observe(feed.take(nodes, now), now)
+                counts = feed.take(nodes, now)
+                timer.observe(counts, now)
+                steps.observe(counts, now)
                 if step.changes_dns and now >= probe_at and steps.outcome is None:
                     self._probe(steps)
                     probe_at = time.monotonic() + PROBE_INTERVAL_S

@@ -3,6 +3,9 @@
 import logging
 import math
 from collections.abc import Collection
+from typing import Annotated, Any
+
+from annotated_types import Ge, Le
 
 from gslb.admin.handlers import Operations
 from gslb.common.events import emit
@@ -13,16 +16,32 @@ from gslb.control.status.history.models import (
     READ_MAX,
     DrillVerdictRequest,
     DrillVerdictsResponse,
+    EventResponse,
     PastDrill,
 )
 from gslb.errors import ChangeRefused, UnknownName
 from gslb.model.identifiers import region_of_node
+from gslb.model.keys import doc
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 
 KIND = "drill"
 
 log = logging.getLogger("gslb.history")
+
+
+class TimedVerdictRequest(DrillVerdictRequest):
+    """The result of a live drill, with its recovery time."""
+
+    recovery_s: Annotated[
+        float | None, Ge(0), Le(86_400), doc("how long clients took to follow DNS, if measured")
+    ] = None
+
+
+def recovery_of(event: EventResponse) -> float | None:
+    """Return the recovery time in the event of a verdict. Its details can only be texts."""
+    text = event.details.get("recovery_s", "")
+    return float(text) if text.replace(".", "", 1).isdecimal() else None
 
 
 async def last_drills(history: History, regions: Collection[str], to_s: float) -> list[PastDrill]:
@@ -59,7 +78,7 @@ class DrillVerdictApi(Component):
         drills = await last_drills(self._history, self._plans.config.regions, math.inf)
         return DrillVerdictsResponse(drills)
 
-    def _preview(self, body: DrillVerdictRequest) -> PastDrill:
+    def _preview(self, body: TimedVerdictRequest) -> PastDrill:
         if self._context.role != "edge":
             raise ChangeRefused("only an edge records the verdict of a drill", 404, "region")
         regions = self._plans.config.regions
@@ -73,8 +92,11 @@ class DrillVerdictApi(Component):
             at_unix_s=self._context.unix_s(),
         )
 
-    def _record(self, body: DrillVerdictRequest) -> PastDrill:
+    def _record(self, body: TimedVerdictRequest) -> PastDrill:
         drill = self._preview(body)
         text = f"{drill.verdict}: drill of {drill.region}"
-        emit(log, KIND, drill.region, drill.verdict, text, author=drill.author, reason=drill.reason)
+        details: dict[str, Any] = {"author": drill.author, "reason": drill.reason}
+        if body.recovery_s is not None:
+            details["recovery_s"] = f"{body.recovery_s:.1f}"
+        emit(log, KIND, drill.region, drill.verdict, text, **details)
         return drill

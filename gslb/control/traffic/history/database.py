@@ -89,7 +89,7 @@ CREATE TABLE server_metrics (
         for _ in range(DELETIONS_MAX):
             (oldest,) = connection.execute("SELECT min(at_unix_s) FROM server_metrics").fetchone()
             is_expired = oldest is not None and oldest < unix_s - AGE_MAX_S
-            if not is_expired and _used_bytes(connection) < size_max:
+            if not is_expired and self._used_bytes() < size_max:
                 return
             connection.execute("DELETE FROM server_metrics WHERE at_unix_s = ?", (oldest,))
 
@@ -121,12 +121,3 @@ CREATE TABLE server_metrics (
 
         servers = tuple(ServerSeries(*key, tuple(samples[key])) for key in chosen)
         return HistoryReply(request, servers, omitted=len(slowest_s) - len(chosen))
-
-
-def _used_bytes(connection: sqlite3.Connection) -> int:
-    """Return the size of the file without its free pages, which SQLite reuses before it grows."""
-    pages, free_pages, page_size = (
-        connection.execute(f"PRAGMA {name}").fetchone()[0]
-        for name in ("page_count", "freelist_count", "page_size")
-    )
-    return int((pages - free_pages) * page_size)
