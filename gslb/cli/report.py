@@ -17,7 +17,12 @@ from gslb.cli.cluster import edge_urls
 from gslb.cli.layout import columns, echo, table, verbatim
 from gslb.cli.options import node_options
 from gslb.common.text import counted, some_names
-from gslb.control.availability.models import AvailabilityReport, Figures, ReportedIncident, ReportQuery
+from gslb.control.availability.models import (
+    AvailabilityReport,
+    Figures,
+    ReportedIncident,
+    ReportQuery,
+)
 from gslb.errors import GslbError
 from gslb.model.units import iso_time, rough_duration
 

@@ -7,6 +7,7 @@ const MONTHS = 14; // this one, and the 13 that edges keep
 // With more rows, the regions of a service are only on the page of that service.
 const ROWS_MAX = 200;
 const DAY_S = 86_400;
+const DETAIL = "number.desktop-only"; // a phone has no room for this column
 
 // Rounded down, so that one failure is never 100 %.
 const availability = (share) =>
@@ -16,33 +17,33 @@ const isoDate = (unix_s) => new Date(unix_s * 1000).toISOString().slice(0, 10);
 const time = (unix_s) => new Date(unix_s * 1000).toISOString().slice(0, 19).replace("T", " ");
 const route = (...segments) => ["report", ...segments.map(encodeURIComponent)].join("/");
 
-const BEGAN = ["Began (UTC)", (row) => time(row.from_unix_s)];
+const BEGAN = ["Began (UTC)", (row) => time(row.from_unix_s), "wrap"];
 const DURATION = [
   "Duration",
   (row) => (row.to_unix_s ? duration((row.to_unix_s - row.from_unix_s) * 1000) : "ongoing"),
   "number",
 ];
-const FAILED = ["Failed", (row) => count(row.failed), "number"];
-const MISSING = ["Never arrived (estimated)", (row) => count(row.estimated_missing), "number"];
+const FAILED = ["Failed", (row) => count(row.failed), DETAIL];
+const MISSING = ["Never arrived (estimated)", (row) => count(row.estimated_missing), DETAIL];
 
 function figureColumns(rows) {
   const ifAny = (key, title, format = count) =>
-    rows.some((row) => row[key]) && [title, (row) => (row[key] ? format(row[key]) : "–"), "number"];
+    rows.some((row) => row[key]) && [title, (row) => (row[key] ? format(row[key]) : "–"), DETAIL];
   const timing = (title, key) => [
     title,
     (row) => (row[key] === null && row.slow ? "slow" : latency(row[key])),
-    "number",
+    DETAIL,
   ];
   return [
     ["Requests", (row) => count(row.requests), "number"],
     FAILED,
-    ["Available (measured)", (row) => availability(row.availability), "number"],
+    ["Available (measured)", (row) => availability(row.availability), DETAIL],
     MISSING,
     ["Available (estimated)", (row) => availability(row.estimated_availability), "number"],
     ifAny("maintenance", "In maintenance"),
     timing("Median", "median_s"),
     timing("p95", "p95_s"),
-    ["Share", (row) => percent(row.share, 1), "number"],
+    ["Share", (row) => percent(row.share, 1), DETAIL],
     ifAny("no_data_s", "No data", (seconds) => duration(seconds * 1000)),
   ];
 }
@@ -112,13 +113,17 @@ function figureSections(report, period) {
   const budgets = services.filter((row) => row.objective);
   const budgetColumns = [
     ["Service", serviceLink, "wrap"],
-    ["Objective", (row) => `${Number((row.objective * 100).toFixed(6))} %`, "number"],
+    ["Objective", (row) => `${Number((row.objective * 100).toFixed(6))} %`, DETAIL],
     ["Available (estimated)", (row) => availability(row.estimated_availability), "number"],
     ["Error budget", budgetText, "wrap"],
   ];
   return [
     budgets.length > 0 && listing("Error budgets", budgetColumns, budgets),
-    listing("Regions", [["Region", (row) => row.region], ...figureColumns(regions)], regions),
+    listing(
+      "Regions",
+      [["Region", (row) => row.region, "wrap"], ...figureColumns(regions)],
+      regions,
+    ),
     listing("Services", [["Service, region", name, "wrap"], ...figureColumns(rows)], rows),
   ];
 }
@@ -126,14 +131,14 @@ function figureSections(report, period) {
 function eventSections({ incidents, outages, drills, gaps, history_from_unix_s }) {
   const unknown = () =>
     history_from_unix_s && h("p", {}, `Unknown before ${time(history_from_unix_s)}`);
-  const region = ["Region", (row) => row.region];
+  const region = ["Region", (row) => row.region, "wrap"];
   const what = ["Incident", (row) => row.text, "wrap"];
   const recovery = (row) => (row.recovery_s === null ? "–" : duration(row.recovery_s * 1000));
   const drillColumns = [
-    ["Ended (UTC)", (row) => time(row.at_unix_s)],
+    ["Ended (UTC)", (row) => time(row.at_unix_s), "wrap"],
     region,
     ["Verdict", (row) => `${row.verdict}: ${row.reason}`, "wrap"],
-    ["By", (row) => row.author, "wrap"],
+    ["By", (row) => row.author, "wrap.desktop-only"],
     ["Recovery", recovery, "number"],
   ];
   const where = ["From", (row) => row.regions.join(", ") || "all edges", "wrap"];

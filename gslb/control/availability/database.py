@@ -216,7 +216,7 @@ CREATE TABLE estimates (
     # For other edges
 
     def inventory(self, from_s: int, to_s: int) -> dict[int, int]:
-        """Return `Inventory.days` for a period."""
+        """Return `SumsInventory.days` for a period."""
         with self._reading() as connection:
             return dict(connection.execute(_READ_INVENTORY, (from_s, to_s)))
 

@@ -1,6 +1,6 @@
 """Lets an edge copy from the others what it has missed, while it was off or before it existed.
 
-Once an hour, each edge shares an Inventory with a number for each day. An edge whose own number is
+Once an hour, each edge shares a SumsInventory with a number for each day. An edge whose own number is
 lower asks for that day, page by page. It then has all that either had, so the other one copies the day
 back if it, too, has a gap. Edges that have heard the same nodes copy nothing.
 """
@@ -21,9 +21,9 @@ from gslb.control.availability.sums import (
     MINUTE_S,
     PAGE,
     PAGE_REQUEST,
-    Inventory,
     Page,
     PageRequest,
+    SumsInventory,
     start_of,
 )
 from gslb.control.cluster.members import Members
@@ -37,8 +37,8 @@ POLL_S = 0.5
 PAGE_TIMEOUT_S = 60.0  # the other edge may be serving a third one
 
 
-class SumsReplication(Component):
-    """Offers this edge's records to the other edges, and copies theirs."""
+class PageServer(Component):
+    """Answers the requests of other edges, one at a time."""
 
     def __init__(
         self, context: NodeContext, members: Members, archive: AvailabilityArchive
@@ -47,8 +47,6 @@ class SumsReplication(Component):
         self._members = members
         self._archive = archive
         self._values: dict[str, object] = {}
-        self._offered_until_s = 0
-        self._compared: dict[str, set[tuple[int, int]]] = {}  # the days of each edge's inventory
         self._served: PageRequest | None = None
         self._requests_changed = asyncio.Event()
         members.watch(lambda _: self._requests_changed.set(), PAGE_REQUEST)
@@ -57,26 +55,6 @@ class SumsReplication(Component):
         return self._values
 
     async def run(self) -> None:
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._serve())
-            while self._members.has_store:
-                await asyncio.sleep(CHECK_S)
-                with contextlib.suppress(DatabaseUnavailable):
-                    await self._offer()
-                    await self._compare()
-
-    # Offering
-
-    async def _offer(self) -> None:
-        until_s = start_of(self._context.unix_s() - SETTLED_S, HOUR_S)
-        if until_s != self._offered_until_s:
-            await self._archive.save()
-            days = await self._archive.in_thread(self._archive.database.inventory, 0, until_s)
-            inventory = Inventory(until_s, tuple(sorted(days.items(), reverse=True)))
-            self._values[INVENTORY.name] = to_json(inventory)
-            self._offered_until_s = until_s
-
-    async def _serve(self) -> None:
         while True:
             await self._requests_changed.wait()
             self._requests_changed.clear()
@@ -92,7 +70,40 @@ class SumsReplication(Component):
                     self._values[PAGE.name] = await asyncio.to_thread(to_json, page)
                     self._served = own[0]
 
-    # Copying
+
+class SumsReplication(Component):
+    """Shares this edge's inventory, and copies the days of which another edge has more."""
+
+    def __init__(
+        self, context: NodeContext, members: Members, archive: AvailabilityArchive
+    ) -> None:
+        self._context = context
+        self._members = members
+        self._archive = archive
+        self._values: dict[str, object] = {}
+        self._offered_until_s = 0
+        self._compared: dict[str, set[tuple[int, int]]] = {}  # the days of each edge's inventory
+
+    def report(self) -> Mapping[str, object]:
+        return self._values
+
+    async def run(self) -> None:
+        while self._members.has_store:
+            await asyncio.sleep(CHECK_S)
+            with contextlib.suppress(DatabaseUnavailable):
+                await self._offer()
+                await self._compare()
+
+    async def _offer(self) -> None:
+        until_s = start_of(self._context.unix_s() - SETTLED_S, HOUR_S)
+        if until_s != self._offered_until_s:
+            if self._offered_until_s:
+                self._compared.clear()  # a damaged file may have been replaced in the last hour
+            await self._archive.save()
+            days = await self._archive.in_thread(self._archive.database.inventory, 0, until_s)
+            inventory = SumsInventory(until_s, tuple(sorted(days.items(), reverse=True)))
+            self._values[INVENTORY.name] = to_json(inventory)
+            self._offered_until_s = until_s
 
     async def _compare(self) -> None:
         inventories = self._members.values(INVENTORY, time.monotonic())

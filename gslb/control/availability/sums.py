@@ -144,7 +144,7 @@ EARLIER_SUMS: ReportField[tuple[HourSums, ...]] = declare_field(
 
 
 @dataclass(frozen=True, slots=True)
-class Inventory:
+class SumsInventory:
     """For each day, a number that grows with what an edge has stored of it before `until_s`."""
 
     until_s: Count
@@ -170,9 +170,9 @@ class Page:
     estimates: Annotated[tuple[Estimate, ...], Entries(PAGE_RECORDS_MAX)]
 
 
-INVENTORY: ReportField[Inventory | None] = declare_field(
+INVENTORY: ReportField[SumsInventory | None] = declare_field(
     "sums_inventory",
-    Inventory,
+    SumsInventory,
     default=None,
     from_any_region=False,
     readers="edges",
