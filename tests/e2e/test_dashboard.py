@@ -35,6 +35,7 @@ VIEWS = (
     "nodes",
     "overrides/drain/us-east",
     "time/now/900",
+    "report",
 )
 OTHER_YEAR = """
 const Real = Date;

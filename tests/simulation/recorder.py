@@ -41,6 +41,7 @@ from tests.simulation.certificate_authority import use_automatic_certificates
 from tests.simulation.cluster import Cluster, address, admin_url
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.dynamic_updates import CHALLENGE, ZONE, allow_updates, new_update
+from tests.simulation.earlier_sums import store_earlier_sums
 from tests.simulation.helpers import (
     during_commands,
     exchange_dns,
@@ -251,6 +252,7 @@ class Recorder:
         drill.local_drill = lambda *_: evaluate(sample_drill.drill())
         self._run("drill", "dublin --config config")
 
+        store_earlier_sums(cluster, "edge-1", days_ago=2)  # for the other edge to copy
         cluster.start()
         cluster.wait_ready()
 
@@ -365,7 +367,7 @@ class Recorder:
         cluster.wait(3)
 
     def _look(self) -> None:
-        for command in ("status", "history", "alerts", "zone claims"):
+        for command in ("status", "history", "report", "alerts", "zone claims"):
             self._run(command)
         self._run("explain", f"{NEAREST} --client 81.2.69.142")
         self._run("config")

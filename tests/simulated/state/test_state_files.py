@@ -120,7 +120,8 @@ def test_idle_nodes_write_only_their_uptimes_and_traffic_and_those_once_a_minute
         before = stamps()
         cluster.wait(5)
         writes.update(file for file, _ in stamps() - before)
-    assert {file.name for file in writes} - {"timeline.db-shm"} == {"last-good", "timeline.db-wal"}
+    names = {file.name for file in writes if not file.name.endswith("-shm")}
+    assert names == {"last-good", "timeline.db-wal", "availability.db-wal"}
     assert max(writes.values()) <= 2
 
 

@@ -6,6 +6,7 @@ from dataclasses import astuple
 from typing import Any
 
 from gslb.common.json_documents import to_json
+from gslb.control.availability.sums import Estimate, HourSums
 from gslb.control.traffic.history.models import (
     HistoryReply,
     HistoryRequest,
@@ -56,6 +57,8 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
     now_ms = int(unix_s * 1000)
     stamp = [now_ms, 0, f"{region}/a"]
     service = "www.example.com"
+    sums = to_json(HourSums(0.0, 600.0, {service: (90, 3)}, (9,) * 60, (0,) * 60))
+    page_request = {"edge": "edge-1", "from_s": 0, "to_s": 3600, "skip": 0}
     server = ServerRow(
         "web",
         "web-1",
@@ -243,6 +246,15 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "server_waits": [{"id": "0" * 16, "target": f"{regions[0]}/web/web-1", "until": "idle"}],
         "wait_progress": {"0" * 16: {"servers": 1, "pending": "web/web-1 is not drained"}},
         "queries_per_s": 12.5,
+        "hour_sums": sums,
+        "earlier_hour_sums": [sums],
+        "sums_inventory": {"until_s": 3600, "days": [[0, 600]]},
+        "sums_request": page_request,
+        "sums_page": {
+            "request": page_request,
+            "sums": [[f"{region}/a", sums]],
+            "estimates": [to_json(Estimate(region, 600.0, 630.0, {service: 7.5}, 20.0))],
+        },
         "clients": [[0x510245, 40]],
         "history_requests": [to_json(request)],
         "history_replies": [to_json(reply)],

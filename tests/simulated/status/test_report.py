@@ -1,0 +1,114 @@
+"""`gslb report` agrees with what the clients have counted, and outlives nodes."""
+
+import csv
+import json
+
+import pytest
+
+from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
+from tests.simulation.earlier_sums import store_earlier_sums
+from tests.simulation.processes import clock
+from tests.simulation.trace import NEAREST
+
+PERIOD = "--from", "1h"
+
+
+def report_of(cluster, *options, on="edge-1"):
+    return json.loads(cluster.output("report", *(options or PERIOD), "--json", on=on))
+
+
+def start(cluster, rate, until_s, **options):
+    locate_crowds(cluster)
+    cluster.start()
+    cluster.wait_ready()
+    crowds = (
+        Crowd(home, rate, 10, until_s, networks=20, is_periodic=True, **options)
+        for home in ("dublin", "virginia")
+    )
+    start_crowds(cluster, *crowds)
+
+
+def wait_until(cluster, at_s):
+    cluster.wait(at_s - clock.elapsed_s)
+
+
+def results(cluster):
+    """Return how many requests have got a response, and how many have not."""
+    answered = sum(request.result.isdigit() for request in cluster.trace.requests)
+    return answered, len(cluster.trace.requests) - answered
+
+
+def test_the_report_estimates_the_clients_that_a_killed_region_has_lost(new_cluster):
+    cluster = new_cluster(edge_count=1, servers_per_region=1)
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", objective="99.99%")
+    start(cluster, 4, 110)
+    wait_until(cluster, 74)
+    cluster.kill("dublin")
+    cluster.wait(25)
+    cluster.start("dublin")
+    wait_until(cluster, 125)
+
+    report = report_of(cluster)
+    answered, lost = results(cluster)
+    total = report["total"]
+    assert lost > 10
+    assert total["estimated_missing"] == pytest.approx(lost, abs=6)
+    # Dublin has taken the sums of its last seconds with it, and the report says so.
+    assert answered - 10 * 4 <= total["requests"] <= answered
+    assert report["gaps"][-1]["regions"] == ["dublin"]
+    assert (total["failed"], total["availability"]) == (0, 1)
+    (outage,) = report["outages"]
+    assert outage["to_unix_s"] - outage["from_unix_s"] == pytest.approx(25, abs=4)
+    assert [one["estimated_missing"] for one in report["incidents"]] == [total["estimated_missing"]]
+    text = cluster.output("report", *PERIOD)
+    assert f"{NEAREST}: objective 99.99 %, missed" in text
+    assert "dublin: an estimated" in text
+
+
+def test_the_report_counts_each_request_once_across_forwarding_and_restarts(new_cluster):
+    cluster = new_cluster(edge_count=2, servers_per_region=1)
+    start(cluster, 2, 40, ignores_ttl=True, patience_s=3.2)
+    wait_until(cluster, 20)
+    cluster.kill("dublin-web-1")  # so that Dublin forwards its requests
+    wait_until(cluster, 45)
+    requests = cluster.trace.requests
+    assert sum(one.by_dns == "dublin" and one.served_by == "virginia" for one in requests) > 10
+    assert any(one.result == "timeout" for one in requests)
+    for node in ("virginia", "edge-1"):
+        cluster.stop(node)
+        cluster.start(node)
+    cluster.wait(25)
+
+    for edge in ("edge-1", "edge-2"):
+        rows = csv.DictReader(cluster.output("report", *PERIOD, "--csv", on=edge).splitlines())
+        own = {row["region"]: row for row in rows if row["service"] == NEAREST}
+        assert int(own[""]["requests"]) == len(requests)
+        assert int(own[""]["failed"]) == sum(one.result != "200" for one in requests)
+        assert int(own["dublin"]["requests"]) == sum(one.by_dns == "dublin" for one in requests)
+
+
+def test_a_new_edge_copies_the_sums_of_earlier_days_from_another(new_cluster):
+    cluster = new_cluster(edge_count=2, servers_per_region=1)
+    for days in (2, 300):
+        store_earlier_sums(cluster, "edge-1", days_ago=days)
+    cluster.start()
+    cluster.wait(40)
+    cluster.kill("edge-1")
+
+    total = report_of(cluster, "--from", "365d", on="edge-2")["total"]
+    assert (total["requests"], total["failed"], total["estimated_missing"]) == (180, 6, 14)
+
+
+def test_the_report_lists_drills_and_refuses_mistakes(new_cluster):
+    cluster = new_cluster(edge_count=1, servers_per_region=1)
+    cluster.start()
+    cluster.wait_ready()
+    verdict = {"region": "dublin", "verdict": "passed", "reason": "fine", "recovery_s": 12.3}
+    cluster.api("/drill-verdicts", method="POST", body=verdict)
+    cluster.wait(6)
+    assert [one["recovery_s"] for one in report_of(cluster)["drills"]] == [12.3]
+    text = cluster.output("report")
+    assert "recovery in 12 s" in text
+    assert "the availability is unknown" in text
+    assert "nope" in cluster.gslb("report", "--service", "nope").output
+    assert "write it as 2027-01" in cluster.gslb("report", "--month", "2027-13").output

@@ -1,0 +1,95 @@
+"""The estimate of the requests that never arrived."""
+
+import pytest
+
+from gslb.control.availability.outages import Outages, Steering
+
+WWW = "www.example.com"
+START_S = 1_800_000_000
+BEGIN_S = 120
+
+
+def missing(rates_at, down, *, regions=("a", "b"), in_dns=False, hourly=None):
+    """Play the steps around some outages, and return the estimate by region.
+
+    `rates_at` gives the rates of the regions that report, by the seconds since the outages began.
+    `down` has the end of each region's outage.
+    """
+    outages = Outages()
+    steering = {WWW: Steering(regions, ttl_s=10)}
+    found = {}
+    for at_s in range(-BEGIN_S, max(down.values()) + 300, 10):
+        now_s = START_S + at_s
+        for region, end_s in down.items():
+            if at_s == 0:
+                outages.begin(region, now_s, now_s, hourly or {})
+            elif at_s == end_s:
+                outages.end(region, now_s)
+            elif in_dns and region in outages.lasting:
+                outages.answered(WWW, region, now_s)
+        for region, rate in rates_at(at_s).items():
+            outages.count(region, now_s, now_s + 10, {WWW: 10 * rate} if rate else {})
+        found |= {
+            (one.minute_s, one.region): one for one in outages.estimates(steering, now_s + 10)
+        }
+    return {
+        region: round(
+            sum(one.missing.get(WWW, 0) for one in found.values() if one.region == region)
+        )
+        for region in down
+    }
+
+
+def during(end_s, rates, after=None):
+    usual = {"a": 20, "b": 20}
+    return lambda at_s: usual if at_s < 0 else rates if at_s < end_s else after or usual
+
+
+@pytest.mark.parametrize(
+    ("rates", "expected"),
+    [
+        pytest.param({"b": 30}, 300, id="half of the clients move"),
+        pytest.param({"b": 40}, 0, id="a front door sends all of them elsewhere"),
+        pytest.param({"b": 60}, 0, id="the other region has a surge"),
+        pytest.param({"b": 5}, 600, id="never more than the region would have got"),
+        pytest.param({"a": 0, "b": 20}, 600, id="a firewall keeps only the clients out"),
+        pytest.param({}, 600, id="the other region does not report"),
+    ],
+)
+def test_the_estimate_is_the_shortfall_of_all_regions(rates, expected):
+    assert missing(during(30, rates), {"a": 30}) == {"a": expected}
+
+
+def test_the_expected_rate_is_the_mean_of_before_and_after():
+    assert missing(during(30, {"b": 30}, after={"a": 0, "b": 50}), {"a": 30}) == {"a": 450}
+
+
+def test_two_unreachable_regions_share_the_shortfall_for_as_long_as_it_lasts():
+    assert missing(during(1800, {}), {"a": 1800, "b": 1800}) == {"a": 36_000, "b": 36_000}
+
+
+@pytest.mark.parametrize(
+    ("rate", "in_dns", "seconds"),
+    [
+        pytest.param(39, False, 60, id="a small shortfall is chance once the TTL has passed"),
+        pytest.param(30, False, 600, id="a large one counts for ten minutes"),
+        pytest.param(39, True, 1800, id="any counts while DNS answers with the region"),
+    ],
+)
+def test_a_long_outage_is_not_blamed_for_a_quiet_night(rate, in_dns, seconds):
+    found = missing(during(1800, {"b": rate}), {"a": 1800}, in_dns=in_dns)
+    assert found == {"a": (40 - rate) * seconds}
+
+
+def test_switching_off_a_drained_region_loses_no_requests():
+    def rates_at(at_s):
+        return {"b": 30} if 0 <= at_s < 60 else {"a": 0, "b": 40}
+
+    assert missing(rates_at, {"a": 60}, hourly={WWW: 20}) == {"a": 0}
+
+
+def test_a_rarely_used_service_is_estimated_from_its_hourly_rate():
+    def rates_at(at_s):
+        return {} if 0 <= at_s < 1000 else {"a": 0}
+
+    assert missing(rates_at, {"a": 1000}, regions=("a",), hourly={WWW: 0.01}) == {"a": 10}
