@@ -9,6 +9,7 @@ from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.earlier_sums import store_earlier_sums
 from tests.simulation.processes import clock
 from tests.simulation.trace import NEAREST
+from tests.support.repo.features import example
 
 PERIOD = "--from", "1h"
 
@@ -107,7 +108,7 @@ def test_the_report_lists_drills_and_refuses_mistakes(new_cluster):
     cluster.api("/drill-verdicts", method="POST", body=verdict)
     cluster.wait(6)
     assert [one["recovery_s"] for one in report_of(cluster)["drills"]] == [12.3]
-    text = cluster.output("report")
+    text = cluster.output(*example("Availability reports").split()[1:])
     assert "recovery in 12 s" in text
     assert "the availability is unknown" in text
     assert "nope" in cluster.gslb("report", "--service", "nope").output
