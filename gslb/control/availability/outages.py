@@ -24,7 +24,7 @@ from gslb.control.availability.sums import MINUTE_S, STEP_S, Estimate, start_of
 
 BASELINE_S = 60  # of the traffic before and after
 REVISED_S = 240  # a minute is estimated again for this long after its start, as figures arrive
-KEPT_S = REVISED_S + BASELINE_S
+KEPT_S = REVISED_S + BASELINE_S + STEP_S
 DELAY_S = 3  # after a step, its sums have arrived
 STRAGGLERS_S = 600
 SIGMAS = 3  # standard deviations
@@ -203,6 +203,11 @@ class Outages:
         for at in range(from_s, from_s + BASELINE_S, STEP_S):
             for region, counts in self._steps.get(at, {}).items():
                 by_region[region].append(counts)
+        for region, steps in by_region.items():
+            # A region that has just started had no clients at first, and then for part of a step.
+            if region not in self._steps.get(from_s - STEP_S, ()):
+                first = next((index for index, counts in enumerate(steps) if counts), -1)
+                del steps[: min(first + 1, len(steps) - 1)]
         return {
             region: {name: count / (len(steps) * STEP_S) for name, count in _totals(steps).items()}
             for region, steps in by_region.items()

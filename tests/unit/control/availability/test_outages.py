@@ -93,3 +93,12 @@ def test_a_rarely_used_service_is_estimated_from_its_hourly_rate():
         return {} if 0 <= at_s < 1000 else {"a": 0}
 
     assert missing(rates_at, {"a": 1000}, regions=("a",), hourly={WWW: 0.01}) == {"a": 10}
+
+
+def test_the_idle_start_of_a_new_cluster_does_not_hide_an_outage():
+    def rates_at(at_s):
+        if at_s < -10:
+            return {-30: {"a": 0, "b": 0}, -20: {"a": 5, "b": 5}}.get(at_s, {})
+        return during(30, {"b": 30})(at_s)
+
+    assert missing(rates_at, {"a": 30}) == {"a": 300}
