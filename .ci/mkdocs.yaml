@@ -57,6 +57,7 @@ nav:
           - Respond to an alert: howto/paged.md
           - Status and dashboard: howto/status.md
           - Tracing: howto/tracing.md
+          - Availability reports: howto/report.md
           - Apply a change: howto/apply.md
           - Manage servers: howto/servers.md
           - Deploy your application: howto/rolling-deployment.md

@@ -58,6 +58,7 @@ COMMANDS_BY_TASK = {
         ("explain", "explain", "Show which region a client gets, and why."),
         ("alerts", "alerts", "Show and silence alerts."),
         ("history", "history", "Show past failures, overrides and events."),
+        ("report", "report", "Show the availability of a month, and its error budgets."),
     ),
     "Move traffic": (
         ("drain", "overrides", "Send no new clients to a region or a server."),

@@ -12,6 +12,8 @@ import gslb.control.balancing.servers.replication  # noqa: F401 - the same
 from gslb.balancer.server_stats import NOTHING, ServerStats
 from gslb.common.signals import Signal
 from gslb.control.alerts.component import AlertManager
+from gslb.control.availability.api import ReportApi
+from gslb.control.availability.counter import RequestSums
 from gslb.control.balancing.autoscaling.api import ScalingApi
 from gslb.control.balancing.limits.component import SharedLimits
 from gslb.control.balancing.limits.server_limits import ServerLimits
@@ -98,6 +100,9 @@ from gslb.runtime.link import unpack
 from gslb.runtime.messages import FailedTasks
 from gslb.runtime.publisher import Publisher
 from gslb.steering.standbys import is_idle_standby
+lazy from gslb.control.availability.archive import AvailabilityArchive
+lazy from gslb.control.availability.outage_monitor import OutageMonitor
+lazy from gslb.control.availability.replication import PageServer, SumsReplication
 lazy from gslb.control.balancing.autoscaling.component import Autoscaler
 lazy from gslb.control.balancing.autoscaling.pool_views import PoolViews
 lazy from gslb.control.balancing.servers.component import ServerRegistry
@@ -209,6 +214,7 @@ class Components:
             self._problem_events,
             self._history_api,
             DrillVerdictApi(context, plans, self._history),
+            *self._availability(),
             self.presence,
             self._cluster,
             self._client_map,
@@ -290,6 +296,18 @@ class Components:
             probes,
             self.evidence_changed.send,
         )
+
+    def _availability(self) -> Sequence[Component]:
+        """Return the components that count requests for reports, and at an edge keep the sums."""
+        context, plans, members = self._context, self.plans, self.members
+        sums = RequestSums(context, plans, self._publisher)
+        if context.role == "region":
+            return [sums, ReportApi(context, plans, None, self._history, self._problem_events)]
+        outages = OutageMonitor(context, plans, members, self.regions.health)
+        archive = AvailabilityArchive(context, members, outages, sums.counter)
+        api = ReportApi(context, plans, archive, self._history, self._problem_events)
+        copying = PageServer(context, members, archive), SumsReplication(context, members, archive)
+        return [sums, outages, archive, *copying, api]
 
     def _role_specific_components(self) -> Sequence[Component]:
         """Return the components that only edges have, or only region nodes."""
