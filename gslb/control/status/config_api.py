@@ -24,7 +24,7 @@ _SECRETS_IN_URLS = (
     re.compile(rb"""(webhook["']?:\s++["']?https?://[^\s/?]++[/?])[^\s"']*[^\s"',\]}]"""),
 )
 # Header fields of checks and routes may have secrets, too.
-_HEADER_KEYS = {"headers", "request_headers", "response_headers"}
+_HEADER_KEYS = {"headers", "request_headers", "response_headers", "subrequest_headers"}
 
 
 class ConfigApi(Component):

@@ -37,6 +37,7 @@ def test_a_secret_in_a_url_is_redacted(line, secret):
         ),
         ("health: {headers: %s}", "'Authorization: Bearer x'", '"Authorization: REDACTED"'),
         ("request_headers: {set: {X-Api-Key: %s}, remove: [Cookie]}", "x", '"REDACTED"'),
+        ("subrequest_headers: {X-Api-Key: %s, X-Uri: '{target}'}", "x", '"REDACTED"'),
         ("headers: {X-Token: {prefix: %s}, Cookie: {present: true}}", "x", '"REDACTED"'),
         ("a: &one %s\nheaders: {X-Secret: *one}\ntoken: sha256:0", "x y", '"REDACTED"'),
     ],
