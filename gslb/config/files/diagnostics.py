@@ -129,6 +129,8 @@ def _instead_of_switch(model: type[BaseModel], path: KeyPath, value: object) -> 
         return None
     word = str(value).lower()
     if word in {"off", "false", "no"}:
+        if path[0] == "balancer" and "routes" not in path:  # gslb.yaml may have the key, too
+            return "to switch it off, write `null`"
         # A route without one of these keys has the value of its service.
         has_none = path[-1] in ("auth", "cors") and "routes" in path
         return f"to switch it off, {'write `none`' if has_none else 'leave the key out'}"

@@ -23,6 +23,11 @@ def has_own_nodes(region: Mapping[str, Any]) -> bool:
     return region.get("balancer") is not None or ("addresses" in region and "targets" not in region)
 
 
+def has_servers(pool: object) -> bool:
+    """Return whether a pool in gslb.yaml is complete, so that every region has it."""
+    return isinstance(pool, Mapping) and ("servers" in pool or "discover" in pool)
+
+
 def add_shared_balancer(main: Document, region: Document) -> None:
     """Complete the `balancer` of a region. The short forms in its file must be written out."""
     shared = main.tree.get("balancer")
@@ -52,8 +57,7 @@ def _leave_out_other_pools(shared: YamlMapping, own: YamlMapping) -> None:
     if not isinstance(pools, YamlMapping):
         return
     for name, pool in list(pools.items()):
-        has_servers = isinstance(pool, Mapping) and ("servers" in pool or "discover" in pool)
-        if not has_servers and not (isinstance(own_pools, Mapping) and name in own_pools):
+        if not has_servers(pool) and not (isinstance(own_pools, Mapping) and name in own_pools):
             pools.remove_at(name)
     if not pools:
         shared.remove_at("pools")
@@ -102,6 +106,10 @@ def _merge(region: Document, shared: YamlMapping, own: YamlMapping, path: tuple[
         elif isinstance(value, YamlMapping) and isinstance(own[key], YamlMapping):
             kinds = _kind((*path, key), value), _kind((*path, key), own[key])
             if not all(kinds) or kinds[0] == kinds[1]:
+                _merge(region, value, own[key], (*path, key))
+            elif path == ("limits",):  # without `apply: all`, it would silently limit nothing
+                for name in value.keys() - {"apply", "exempt"}:
+                    value.remove_at(name)
                 _merge(region, value, own[key], (*path, key))
 
 

@@ -65,6 +65,11 @@ def errors(folder, content):
         ),
         ("limits: {a: {rate: 9/s}}", *["limits: {a: {concurrency: 1}}"] * 2),
         (
+            "limits: {a: {rate: 9/s, burst: 20, apply: all, exempt: [10.0.0.1]}}",
+            "limits: {a: {concurrency: 1}}",
+            "limits: {a: {concurrency: 1, apply: all, exempt: [10.0.0.1]}}",
+        ),
+        (
             "response_headers: {set: {X-A: a, X-B: b}}",
             "response_headers: {set: {x-a: c}}",
             "response_headers: {set: {x-a: c, X-B: b}}",
@@ -96,6 +101,13 @@ def test_a_pool_is_merged_unless_the_region_chooses_another_kind(tmp_path, share
     merged = balancers(tmp_path, files(f"pools: {{web: {{{shared}}}}}", pool=own))["west"]
     assert schema_errors(tmp_path / "gslb.yaml") + schema_errors(tmp_path / "west.yaml") == []
     assert merged == balancers(tmp_path, files("", pool=result))["west"]
+
+
+def test_the_remedy_for_false_switches_a_shared_section_off(tmp_path):
+    shared = "pools: {web: {sticky: {}}}"
+    [error] = errors(tmp_path, files(shared, pool="sticky: false"))
+    assert error.endswith("(to switch it off, write `null`)")
+    assert not balancers(tmp_path, files(shared, pool="sticky: null"))["west"].pools["web"].sticky
 
 
 def test_a_client_must_pass_the_access_rules_of_both_files(tmp_path):

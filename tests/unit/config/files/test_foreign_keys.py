@@ -43,8 +43,8 @@ def test_a_misspelt_key_still_gets_a_suggestion(tmp_path):
 @pytest.mark.parametrize(
     ("text", "remedy"),
     [
-        ("  access_log: off", "to switch it off, leave the key out"),
-        ("      tls: false", "to switch it off, leave the key out"),
+        ("  access_log: off", "to switch it off, write `null`"),
+        ("      tls: false", "to switch it off, write `null`"),
         ("      tls: true", "write `tls: {}` to switch it on"),
         ("  access_log: on", "give it file"),
         ("      retries: off", "known keys"),
