@@ -97,12 +97,12 @@ def delegation_steps(verb: str, larger: Config, smaller: Config) -> Iterator[str
 
 def _fit_new_region(routes: Iterable[RouteSection], common: CommonSettings) -> bool:
     """Return whether these routes need nothing that a new region lacks."""
-    limits = common.limits
+    limits, pools = common.limits, common.pools
     return not any(
         not limits.issuperset(route.limits)
         or route.match.listener
         or route.requires_certificate
-        or any(pool != common.pool for _, pool in route.pools_named())
+        or any(pool not in pools for _, pool in route.pools_named())
         for route in routes
     )
 
@@ -302,11 +302,7 @@ class ClusterChange:
         """Set the `nodes` of a region to the number of its listed hosts."""
         for file in self._files_of(region):
             text = YamlText(f"{CONFIG}/{file}", self._texts[file].decode())
-            count = len(self._listed[region])
-            if text.names("balancer"):
-                text.put(["balancer"], "nodes", str(count))
-            else:  # all its settings are in gslb.yaml
-                text.put([], "balancer", flow({"nodes": count}))
+            text.put(["balancer"], "nodes", str(len(self._listed[region])))
             self._replace_text(file, text)
 
     def _replace_text(self, file: str, text: YamlText) -> None:

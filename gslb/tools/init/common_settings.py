@@ -9,11 +9,14 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from gslb.config.files.documents import read_documents
+from gslb.config.files.shared_balancer import has_servers
 from gslb.config.files.texts import ConfigTexts
+from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.region import BalancerSection
 from gslb.config.schema.short_forms import expand
+from gslb.config.yaml_tree import YamlMapping
 
-POOL = "web"  # the only one of a new region
+POOL = "web"  # for the servers of a new region
 
 type Settings = dict[str, Any]
 
@@ -46,8 +49,11 @@ class CommonSettings:
         """Read the texts of a valid configuration."""
         main, regions = read_documents(ConfigTexts(texts.directory, texts.contents))
         shared = expand(main.tree.get("balancer") or {}, BalancerSection)
-        files = [region.tree for region in regions.values() if "addresses" in region.tree]
-        own = [expand(file.get("balancer") or {}, BalancerSection) for file in files]
+        own = [
+            _with_values(region, expand(region.tree.get("balancer") or {}, BalancerSection))
+            for region in regions.values()
+            if "addresses" in region.tree
+        ]
         pools = [one.pop("pools", None) or {} for one in own]
         names = [name for name in shared.get("pools", ()) if all(name in one for one in pools)]
 
@@ -71,9 +77,17 @@ class CommonSettings:
 
     @property
     def limits(self) -> set[str]:
-        """The limits that a new region has. One in gslb.yaml may be only a part."""
-        parts = (self.shared.get("limits") or {}) | (self.copied.get("limits") or {})
-        return {name for name, limit in parts.items() if limit.keys() & {"rate", "concurrency"}}
+        """The limits that a new region has. Each file may have only a part of one."""
+        parts = (
+            one for file in (self.shared, self.copied) for one in file.get("limits", {}).items()
+        )
+        return {name for name, limit in parts if limit.keys() & {"rate", "concurrency"}}
+
+    @property
+    def pools(self) -> set[str]:
+        """The pools that a new region has."""
+        shared = self.shared.get("pools", {})
+        return {self.pool, *(name for name, pool in shared.items() if has_servers(pool))}
 
     def _common(self, mappings: Sequence[Mapping[str, Any]], prefix: str) -> Settings:
         common = {}
@@ -108,6 +122,15 @@ class CommonSettings:
 
     def leave_out_routes(self) -> None:
         self._leave_out(self.copied, "routes")
+
+
+def _with_values(region: Document, mapping: YamlMapping) -> Settings:
+    """Leave out the keys without a value. As `null`, a copy would switch a shared setting off."""
+    return {
+        key: _with_values(region, value) if isinstance(value, YamlMapping) else value
+        for key, value in mapping.items()
+        if not region.has_no_value(mapping, key)
+    }
 
 
 def is_portable(listeners: Sequence[Mapping[str, Any]]) -> bool:

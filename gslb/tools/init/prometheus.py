@@ -16,7 +16,7 @@ from gslb.admin.operators import fingerprint
 from gslb.balancer.own_address import is_loopback
 from gslb.common.text import some_names
 from gslb.config.compile.plan import edge_settings
-from gslb.config.files import yaml_reader
+from gslb.config.files.documents import complete_documents
 from gslb.config.files.texts import MAIN_FILE, ConfigTexts
 from gslb.config.schema.config import Config
 from gslb.errors import ConfigError, GslbError
@@ -83,8 +83,9 @@ def set_up_prometheus(folder: ClusterFolder) -> PrometheusSetup:
     opened_regions = list(_open_regions(folder, edited))
     config = _check(folder, edited)
 
-    targets = list(_targets(folder, config))
-    warnings = list(_unreachable_nodes(config, targets))
+    warnings: list[str] = []
+    targets = [_target(*node, warnings) for node in _admin_addresses(folder, config)]
+    warnings += _unreachable_nodes(config, targets)
     settings = [f"scrape_interval: {INTERVAL}"]
     if TOKEN_FILE in files:
         settings.append(f"authorization: {{credentials_file: {TOKEN_FILE}}}")
@@ -127,13 +128,10 @@ def _token(folder: ClusterFolder, edited: dict[str, str]) -> str:
 def _open_regions(folder: ClusterFolder, edited: dict[str, str]) -> Iterator[str]:
     """Let regions listen for other hosts, unless the operator has chosen their admin address."""
     _, port = split_host_port(REGION_ADMIN)
-    for file, data in folder.texts.contents.items():
-        if file == MAIN_FILE or not file.endswith(".yaml"):
-            continue
-        tree = yaml_reader.read(file, data).tree
-        region = tree.get("region")
-        hosts = [host for host in folder.hosts.values() if host.region == region]
-        if not hosts or "admin" in tree["balancer"]:
+    _, regions = complete_documents(ConfigTexts(folder.texts.directory, folder.texts.contents))
+    for file, region in regions.items():
+        hosts = [host for host in folder.hosts.values() if host.region == region.tree["region"]]
+        if not hosts or "admin" in region.tree["balancer"]:
             continue
         has_ipv4 = all(any(":" not in one for one in host.region_addresses) for host in hosts)
         listen = host_port("0.0.0.0" if has_ipv4 else "::", port)
@@ -160,19 +158,28 @@ def _check(folder: ClusterFolder, edited: dict[str, str]) -> Config:
         ) from None
 
 
-def _targets(folder: ClusterFolder, config: Config) -> Iterator[Target]:
-    """Yield each node at its host's own address: a shared one would lead to any of them."""
+def _admin_addresses(
+    folder: ClusterFolder, config: Config
+) -> Iterator[tuple[str, str, tuple[str, ...]]]:
+    """Yield each node, where it listens, and its host's own addresses, which no other host has."""
     for host in folder.hosts.values():
         if host.edge:
-            yield _target(host.edge, edge_settings(config, host.edge).admin, host.addresses)
+            yield host.edge, edge_settings(config, host.edge).admin, host.addresses
         if host.region:
-            yield _target(host.region, config.balancers[host.region].admin, host.region_addresses)
+            yield host.region, config.balancers[host.region].admin, host.region_addresses
 
 
-def _target(node: str, listen: str, addresses: tuple[str, ...]) -> Target:
+def _target(node: str, listen: str, addresses: tuple[str, ...], warnings: list[str]) -> Target:
     host, port = split_host_port(listen)
     if host in {"0.0.0.0", "::"}:
-        host = next((one for one in addresses if (":" in one) == (":" in host)), addresses[0])
+        of_family = [one for one in addresses if (":" in one) == (":" in host)]
+        if not of_family:
+            other = host_port("0.0.0.0" if ":" in host else "::", port)
+            warnings.append(
+                f"the admin API of {node} listens on {listen}, and so not on {addresses[0]}: "
+                f"change it to {other}, and run `gslb apply config`"
+            )
+        host = (of_family or addresses)[0]
     return Target(node, host_port(host, port))
 
 

@@ -62,7 +62,10 @@ class YamlText:
             self._replace(end, end, f"{indentation}{entry}\n")
 
     def put(self, path: Sequence[str], key: str, value: str) -> None:
-        """Set an entry of a mapping, which becomes its last one. Raises `GslbError`."""
+        """Set an entry of a mapping, which becomes its last one. A missing mapping is added."""
+        if path and self._find(path) is None:
+            self.put(path[:-1], path[-1], f"{{{flow(key)}: {value}}}")
+            return
         is_replaced = key in self.names(*path)
         self.append(path, f"{flow(key)}: {value}")
         if is_replaced:

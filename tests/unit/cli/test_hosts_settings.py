@@ -94,6 +94,34 @@ def test_a_region_with_another_address_family_gets_the_shared_listeners_for_it()
     ]
 
 
+@pytest.mark.parametrize(
+    "own", ["{pools: {web: {sticky: }}}", "{pools: {web: }}", "{limits: {all: }}"]
+)
+def test_a_key_without_a_value_does_not_switch_a_shared_setting_off_in_a_new_region(own):
+    ConfigFile(MAIN).update("balancer", **SETTINGS)
+    ConfigFile(MAIN).update("balancer/pools/web", **POOL, servers=["10.0.0.1:8000"])
+    for file in Path("config/oslo.yaml"), Path("config/rome.yaml"):
+        file.write_text(f"{file.read_text().partition('\nbalancer:')[0]}\nbalancer: {own}\n")
+    _, paris, oslo = add()
+    assert paris == oslo
+
+
+def test_a_new_region_uses_a_limit_that_is_partly_shared():
+    ConfigFile(MAIN).update("balancer", **SETTINGS)
+    for file in REGIONS:
+        file.update("balancer", limits={"all": {"burst": 500}})
+        file.update("balancer/pools/web", **POOL)
+    _, paris, oslo = add()
+    assert paris == oslo
+
+
+def test_a_new_region_joins_a_service_that_needs_a_pool_with_shared_servers():
+    ConfigFile(MAIN).update("balancer/pools", api={"servers": ["b:1"]})
+    SHOP.write_text(write_shop().replace("pool: web", "pool: api"))
+    add()
+    assert "[oslo, rome, paris]" in SHOP.read_text()
+
+
 def test_a_shared_pool_is_removed_with_the_last_region_that_has_it():
     ConfigFile(MAIN).update("balancer/pools", api={"sticky": {}})
     REGIONS[1].update("balancer/pools", api={"servers": ["b:1"]})

@@ -98,6 +98,24 @@ def test_a_chosen_admin_address_stays_and_unreachable_nodes_are_named():
     }
 
 
+def test_an_admin_address_in_gslb_yaml_is_not_opened():
+    ConfigFile(MAIN).add("balancer/admin", "127.0.0.1:9999")
+    assert generate()["opened_regions"] == []
+    assert targets()[1:] == ["127.0.0.1:9999"] * 2
+
+
+def test_a_region_whose_settings_are_all_shared_is_opened():
+    ConfigFile(MAIN).add("balancer/pools/web/servers", ["a:1"])
+    ConfigFile(Path("config/oslo.yaml")).remove("balancer")
+    assert generate()["opened_regions"] == ["oslo", "rome"]
+
+
+def test_an_admin_address_of_a_family_that_the_host_lacks_is_named():
+    ConfigFile(MAIN).add("balancer/admin", "0.0.0.0:9471")
+    [warning] = generate()["warnings"]
+    assert "rome listens on 0.0.0.0:9471" in warning and "change it to [::]:9471" in warning
+
+
 def test_open_metrics_without_tls_need_only_the_scrape_file():
     ConfigFile(MAIN).add("admin/metrics", "open")
     ConfigFile(MAIN).remove("admin/tls")
