@@ -42,6 +42,8 @@ def self_report(
     Pools with a `role` and their routes don't count. All regions use the same primary, so clients
     would gain nothing from moving. Without HTTP pools, one such pool keeps the region up.
 
+    Pools in maintenance count as if all their servers were up, except in `servers`.
+
     `healthy` is `Status.healthy`. Breakers don't change it or the state: it takes new
     requests to end them, and a region that reports no servers gets none.
 
@@ -52,7 +54,7 @@ def self_report(
     and the second in a region without TCP listeners.
     """
     pools = _counted_pools(balancer)
-    usable = usable_counts(balancer, status)
+    usable = usable_counts(balancer, replace(status, maintenance_pools=frozenset()))
     report: dict[str, object] = {
         "region": balancer.region,
         **reported_state(balancer, status, is_stopping=draining),
@@ -92,10 +94,15 @@ def has_servers(balancer: Balancer, status: Status) -> bool:
 
 
 def usable_counts(balancer: Balancer, status: Status) -> dict[str, int]:
-    """Return the number of usable servers of each pool that counts for the region's state."""
+    """Return the number of usable servers of each pool that counts for the region's state.
+
+    A pool in maintenance needs none, so it counts as complete, even if discovery finds no server.
+    """
     states = by_pool(status.servers)
     return {
-        pool.name: len(_usable_servers(pool, states[pool.name], {}))
+        pool.name: (len(pool.weighted) or 1)
+        if pool.name in status.maintenance_pools
+        else len(_usable_servers(pool, states[pool.name], {}))
         for pool in _counted_pools(balancer)
     }
 
@@ -187,7 +194,9 @@ def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str
     """
     states, breakers = by_pool(status.servers), by_pool(status.breakers)
     usable = {
-        pool.name: _usable_servers(pool, states[pool.name], breakers[pool.name])
+        pool.name: pool.weighted.values()
+        if pool.name in status.maintenance_pools
+        else _usable_servers(pool, states[pool.name], breakers[pool.name])
         for pool in _counted_pools(balancer)
     }
     if not usable and (balancer.tcp_pools or routed_pools(balancer)):  # because of a role
@@ -195,7 +204,7 @@ def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str
     pools = [name for name, servers in usable.items() if servers or name not in leaving]
     total_weight = sum(server.weight for name in pools for server in balancer.pools[name].servers)
     if not total_weight:
-        return 0.0
+        return 0.0 if status.maintenance_pools.isdisjoint(usable) else 1.0
     usable_weight = sum(server.weight for name in pools for server in usable[name])
     return round(usable_weight / total_weight, 4)
 

@@ -246,7 +246,7 @@ def _override(
     if dry_run:
         return _dry_run(cost_node, urls, body, cost, as_json=as_json)
     if not as_json:
-        _print_effects(cost_effects(cost))
+        print_effects(cost_effects(cost))
 
     body["author"] = client.operator()
     responses, refusing = _send(urls, body, skip_unaware=not node)
@@ -332,10 +332,11 @@ def print_result(responses: Responses[OverrideList], action: str, target: str) -
     render.print_failures(responses)
     render.print_grouped(texts)
     # The later nodes may have learned of the override from the first, and then see no change.
-    _print_effects(next((response.effects for response in responses.received.values()), ()))
+    print_effects(next((response.effects for response in responses.received.values()), ()))
 
 
-def _print_effects(effects: Iterable[Effect]) -> None:
+def print_effects(effects: Iterable[Effect]) -> None:
+    """Print each on a line, and mark the dangerous ones."""
     for effect in effects:
         echo(f"warning: {effect.text}" if effect.level == "danger" else effect.text)
 
@@ -392,7 +393,7 @@ def _dry_run(
     def print_text(_: object) -> None:
         if preview.summary:
             echo(preview.summary)
-        _print_effects(effects)
+        print_effects(effects)
         if preview.basis:
             echo(preview.basis)
 

@@ -41,7 +41,7 @@ from gslb.model import OverrideTarget, Service, State, service_key
 from gslb.model.drills import DrillStep
 from gslb.model.keys import NullIs, doc
 from gslb.model.regions import REGIONS_MAX
-from gslb.model.types import Name, PositiveShare
+from gslb.model.types import Name, Network, PositiveShare
 
 # A cluster has at most this many active overrides.
 OVERRIDES_MAX = 100
@@ -57,6 +57,8 @@ FAILBACK = "failback"
 WEIGHT = "weight:"
 FORWARD = "forward:"
 PERCENT_MAX = 1000
+
+EXCEPTED_MAX = 32  # the networks that one maintenance lets through
 
 PAUSE_MAX_S = 30
 PauseId = Annotated[str, StringConstraints(strict=True, max_length=16, pattern=r"^[0-9a-f]{16}$")]
@@ -124,7 +126,11 @@ class ActiveOverride:
 
     target: str
     action: Annotated[
-        str, doc("`drain`, `up`, `down`, `pause`, or with a percentage `weight:50` or `forward:10`")
+        str,
+        doc(
+            "`drain`, `up`, `down`, `pause`, `maintenance`, or with a percentage `weight:50` or "
+            "`forward:10`"
+        ),
     ]
     reason: str = ""
     author: str = ""
@@ -152,9 +158,10 @@ class ActiveOverride:
 
 _Flag = Annotated[bool, Strict()]
 _Text = Annotated[str, Strict(), MaxLen(TEXT_MAX)]
-# A target has one state and one weight at a time.
+# A target has one state, one weight and one maintenance at a time.
 STATE_SLOT = "state"
 WEIGHT_SLOT = "weight"
+MAINTENANCE_SLOT = "maintenance"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -315,6 +322,33 @@ class ServicePause(_Entry):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Maintenance(_Entry):
+    """The clients of `service@*` get its 503 page. See control/overrides/maintenance/.
+
+    `expires_ms` is only its planned end: it lasts until its servers are back.
+
+    Attributes:
+        excepted: The networks whose clients still reach the servers.
+        is_over: It is a tombstone. That isn't a Removal, which 0.4.0 would take for an `undrain`.
+    """
+
+    kind: Literal["maintenance"] = "maintenance"
+    excepted: Annotated[tuple[Network, ...], MaxLen(EXCEPTED_MAX)] = ()
+    is_over: _Flag = False
+
+    def __post_init__(self) -> None:
+        if not (self.expires_ms and self.target.endswith("@*")):  # see ServicePause
+            raise ValueError("a maintenance needs an expiry and the target service@*")
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return self.target, MAINTENANCE_SLOT
+
+    def is_active(self, now_ms: int) -> bool:
+        return not self.is_over
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Removal(_Entry):
     """The tombstone of the target's state, or with `of_weight` of its weight.
 
@@ -336,7 +370,7 @@ class Removal(_Entry):
 
 
 StateOverride = Drain | ForceUp | ForceDown | Hold | DelayedFailback
-Override = StateOverride | Weight | DrillForward | ServicePause | Removal
+Override = StateOverride | Weight | DrillForward | ServicePause | Maintenance | Removal
 
 
 def _has_kind(row: object) -> object:
@@ -362,8 +396,8 @@ def action_of(override: Override) -> str:
             return weight_action(override.percent)
         case DrillForward():
             return f"{FORWARD}{override.percent}"
-        case ServicePause():
-            return "pause:auto" if override.is_over else "pause"
+        case ServicePause() | Maintenance():
+            return f"{override.kind}:auto" if override.is_over else override.kind
         case Removal():
             return weight_action(None) if override.of_weight else "auto"
         case _:
@@ -397,7 +431,7 @@ def is_automatic(override: Override) -> bool:
             return True
         case Drain() | ForceUp() | ForceDown():
             return False
-        case Weight() | DrillForward() | ServicePause() | Removal():
+        case Weight() | DrillForward() | ServicePause() | Maintenance() | Removal():
             return False
         case _:
             assert_never(override)
@@ -452,6 +486,7 @@ def describe_override(override: Override, now_ms: int, ttls: Mapping[str, float]
             sessions_s = sessions_end_in_s(override, now_ms)
 
     _, _, origin_node = override.stamp
+    left_s = max(0, override.expires_ms - now_ms) / 1000
     return ActiveOverride(
         target=override.target,
         action=action_of(override),
@@ -459,7 +494,7 @@ def describe_override(override: Override, now_ms: int, ttls: Mapping[str, float]
         author=override.author,
         origin_node=origin_node,
         age_s=round(age_s, 1),
-        ends_in_s=round((override.expires_ms - now_ms) / 1000, 1) if override.expires_ms else None,
+        ends_in_s=round(left_s, 1) if override.expires_ms else None,
         sessions_end_in_s=sessions_s,
         dns_ends_in_s=dns_ends_in_s,
         broke_glass=override.broke_glass,
@@ -481,7 +516,7 @@ def _group_of(override: Override) -> tuple[str, bool, bool, bool]:
         target.region,
         bool(target.pool),
         bool(target.service),
-        isinstance(override, ServicePause),
+        isinstance(override, ServicePause | Maintenance),
     )
 
 
@@ -541,6 +576,14 @@ class Overrides(LwwMap[Override]):
             one.pause_id: one
             for one in self.entries.values()
             if isinstance(one, ServicePause) and 0 < one.expires_ms - now_ms <= PAUSE_MAX_S * 1000
+        }
+
+    def maintenance(self) -> dict[str, Maintenance]:
+        """Return those that aren't over, by service."""
+        return {
+            one.parsed_target.service: one
+            for one in self.entries.values()
+            if isinstance(one, Maintenance) and not one.is_over
         }
 
     def drill(self, now_ms: int) -> DrillStep | None:

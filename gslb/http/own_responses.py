@@ -53,6 +53,7 @@ ERRORS = {
     "sign_on_unavailable": (503, "no server for single sign-on is available"),
     "passwords_unavailable": (503, "this node can't check passwords"),
     "no_healthy_server": (503, "no server of this pool is available"),
+    "maintenance": (503, "this service is down for maintenance; try again later"),
     "failback_pending": (503, "this region is held for manual failback"),
     "not_leader": (503, "another region leads this service; connect again"),
     "stream_moved": (503, "another region has taken over; connect again"),

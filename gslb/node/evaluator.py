@@ -162,7 +162,7 @@ class StatusEvaluator:
         # 1. The monitors report on the regions and services, and on this node.
         facts = self._gather_facts(now)
         drain = self._own_drain()
-        observed = self._observe_node(facts, drain, now)
+        observed = components.maintenance.evaluate(self._observe_node(facts, drain, now), now)
 
         # 2. The table of precedence turns the facts into states.
         resolved = resolve(facts, observed)

@@ -309,3 +309,22 @@ async def test_an_open_preview_learns_of_a_failing_region_and_keeps_its_warning(
     text = await show_form(page, "drain", "eu-west/web/web-3")
     assert "Refused by a safety rule" in text and "No usable server is left in eu-west/web" in text
     await page.browser.look("document.querySelector('[aria-label=\"Repair: us-east\"]').click()")
+
+
+async def test_a_maintenance_is_started_at_its_service_and_ended_from_the_list(sandbox, page):
+    await page.show("service/www.example.com")
+    await page.browser.look("document.querySelector('#main a[href^=\"#maintenance/\"]').click()")
+    await page.shows("You may stop the servers|Keep .* running")
+    await page.enter("Excepted networks", "10.0.7.0/24")
+    await page.shows("--for 30m --except 10.0.7.0/24")
+    await page.assert_accessible("maintenance")
+    await page.click("Start maintenance")
+    await page.shows("in maintenance")
+    assert actions(sandbox) == {"maintenance"}
+
+    await page.show("overrides")
+    await page.browser.look("document.querySelector('.active-overrides a.button').click()")
+    await page.shows("reach the servers again")
+    await page.click("End maintenance")
+    await page.shows("No active overrides")
+    assert actions(sandbox) == set()

@@ -161,16 +161,18 @@ def test_a_blocked_address_is_also_refused_behind_the_front_door(small, start):
 
 
 def test_only_operators_get_past_the_maintenance_page(small, start):
-    """tests/simulated/documents/test_maintenance_page.py has the canary, the alerts and the failover."""
-    start_with_front_door(small, start, "A maintenance page")
+    """tests/simulated/overrides/test_maintenance.py has the alerts and the failover."""
+    start_with_front_door(small, start, "Blocking an address")
+    command = "maintenance", "www.example.com", "--for", "30m", "--except", "127.0.9.0/24"
+    # The command waits for the sample's other regions, which don't run.
+    until(lambda: "not confirmed by" in small.gslb(*command).stderr, 30, "the edge knows all nodes")
     for port in (REGION, FRONT_DOOR):
         for method in ("GET", "POST") * 5:  # enough to open a circuit breaker
             page = send(small, "/cart", method, port=port)
-            assert (page.status, page.getheader("Retry-After")) == (503, "1800")
-            assert "Down for maintenance" in page.text
-        for cookie in ("maintenance=bypass", "a=1; maintenance=bypass; b=2"):
-            assert send(small, "/", client="127.0.7.1", port=port, Cookie=cookie).text == "web /"
-            assert send(small, "/", port=port, Cookie=cookie).status == 403
+            assert (page.status, page.getheader("X-Gslb-Error")) == (503, "maintenance")
+            assert 0 < int(page.getheader("Retry-After")) <= 1801
+        assert send(small, "/", client="127.0.9.8", port=port).text == "web /"
+        assert send(small, "/", client="127.0.9.7", port=port).status == 403
 
 
 @pytest.mark.needs("curl")

@@ -246,6 +246,15 @@ def _hosts_at(site: str, topology: Topology) -> list[str]:
     return [name for name in topology.hosts if topology.site_of(name) == site]
 
 
+def _cut_off_late_site(
+    fault: Fault, out_of_reach: list[str], cluster: Cluster, undo: contextlib.ExitStack
+) -> None:
+    for name in _hosts_at(_late_site(fault), cluster.topology):
+        undo.enter_context(cluster.partition(name, *out_of_reach))
+        if fault is Fault.REPLACE and name in cluster.nodes:
+            shutil.rmtree(cluster.nodes[name].state_directory)
+
+
 def _inject(
     scenario: Disturbance, fault: Fault, cluster: Cluster, undo: contextlib.ExitStack
 ) -> None:
@@ -266,6 +275,11 @@ def _inject(
                 if cluster.programs[name].is_started:
                     cluster.kill(name)
                     undo.callback(cluster.start, name)
+        case Fault.MAINTENANCE:
+            duration = f"{scenario.for_s + STEP_S:g}s"  # the servers need a moment to return
+            record_command(cluster, "maintenance", NEAREST, "--for", duration, on=REMOTE_EDGE)
+            cluster.kill(*servers)
+            undo.callback(cluster.start, *servers)
         case Fault.HANG | Fault.FREEZE:
             cluster.freeze(*names)
             undo.callback(cluster.thaw, *names)
@@ -278,11 +292,7 @@ def _inject(
             for name in site:
                 undo.enter_context(cluster.partition(name, *sorted(others)))
         case _ if fault in LATE_STARTS:
-            out_of_reach = nodes if fault is Fault.FIREWALL else site
-            for name in _hosts_at(_late_site(fault), topology):
-                undo.enter_context(cluster.partition(name, *out_of_reach))
-                if fault is Fault.REPLACE and name in cluster.nodes:
-                    shutil.rmtree(cluster.nodes[name].state_directory)
+            _cut_off_late_site(fault, nodes if fault is Fault.FIREWALL else site, cluster, undo)
         case _:
             for website in map(cluster.servers.get, servers):
                 undo.callback(website.change, website.behaviour)

@@ -65,6 +65,7 @@ class Fault(StrEnum):
     CRASH = "crash"  # its nodes refuse connections
     UPLINK = "uplink"  # no packet reaches or leaves its site
     LINK = "link"  # only the link between its site and the standby's fails
+    MAINTENANCE = "maintenance"  # its servers are stopped after `gslb maintenance`
     NONE = "none"  # there is only an `event`
     # A site starts, and can't reach that of the primary until the fault ends.
     INSTALL = "install"  # the standby's, for the first time
@@ -566,7 +567,9 @@ UNDETECTED = {
 
 
 def all_violations(scenario: Disturbance, trace: Trace) -> list[Violation]:
-    return check((no_exceptions, figures_are_true, *PROMISES), terms_of(scenario), trace)
+    # The ledger counts a maintenance page as a failed request, and the status must not.
+    figures = () if scenario.fault is Fault.MAINTENANCE else (figures_are_true,)
+    return check((no_exceptions, *figures, *PROMISES), terms_of(scenario), trace)
 
 
 def violations(scenario: Disturbance, trace: Trace) -> list[Violation]:

@@ -397,6 +397,7 @@ function heading(service, client) {
     {},
     h("h1", {}, "Service ", dropdown("Service", names, service.name, open)),
     h("p", {}, "steered by ", policies, ` to ${counted(service.regions.length, "region")}`),
+    h("a.button", { href: `#maintenance/${service.name}` }, "Maintenance…"),
   );
 }
 

@@ -11,6 +11,7 @@ import math
 import resource
 import time
 from collections.abc import Collection, Hashable, Iterator, Mapping
+from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from typing import cast
 from urllib.parse import urlsplit
@@ -27,7 +28,7 @@ from gslb.control.health.problems.addresses import address_problems
 from gslb.control.health.problems.services import services_down
 from gslb.control.health.region_monitor import RegionMonitor, token_for
 from gslb.control.plans.component import Plans
-from gslb.health.check import ProbeResult
+from gslb.health.check import Command, ProbeResult
 from gslb.health.probing.prober import for_monitoring
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import CONCURRENT_MAX, SendProbe
@@ -105,6 +106,9 @@ class ServiceMonitor(Component):
         self._outages = LostRegions()
         self._region_down_at: dict[str, float] = {}  # within RECOVERY_S
         self.paused: Collection[str] = ()  # the services that may lack a database: see PauseControl
+        self.in_maintenance: AbstractSet[str] = frozenset()  # see MaintenanceControl
+        self._excused: set[Hashable] = set()  # the checks whose last failure that has hidden
+        self._sharing: dict[Pair, list[str]] = {}  # the services that use each check
 
     def configure(self, plan: Plan) -> None:
         self.health.region = self._regions.health.region
@@ -135,6 +139,9 @@ class ServiceMonitor(Component):
             self._regions.observers,
             always_checked,
         )
+        self._sharing = {}
+        for (service, _), checked in checked_as.items():
+            self._sharing.setdefault(checked, []).append(service)
         self._outages.keep_only(service_key(*pair) for pair in checked_as)
         self._reachable = self._find_reachable_addresses()
         self._set_targets()
@@ -175,6 +182,7 @@ class ServiceMonitor(Component):
                     key = (*pair, address) if len(probe.addresses.all) > 1 else pair
                     targets[key] = replace(target, addresses=(address,))
         self._target_keys = tuple(targets)
+        self._excused &= targets.keys()
         self.probes.set_targets(targets)
 
     def _lacks_address(self, region: str) -> bool:
@@ -213,6 +221,7 @@ class ServiceMonitor(Component):
         pair, address = self._split(key)
         _, region = pair
         observation = self.health.observations[pair]
+        probe = self._pass_in_maintenance(key, pair, probe)
         if self._is_expected(pair, probe):
             return
         observation.passed.record(probe, now)
@@ -234,6 +243,30 @@ class ServiceMonitor(Component):
         responded = probe.ok or probe.has_replied
         if self.health.record_probe(pair, probe.ok, probe.reason, now, responded=responded):
             self._has_new_results = True
+
+    def _pass_in_maintenance(self, key: Hashable, pair: Pair, probe: ProbeResult) -> ProbeResult:
+        """Let a check pass if its region is there, and shows the page. That of a leader counts."""
+        self._excused.discard(key)
+        _, region = pair
+        if probe.ok or not self.in_maintenance or region not in self._plans.config.balancers:
+            return probe
+        failover_services = self._regions.failover_services
+        if not all(
+            one in self.in_maintenance and one in failover_services for one in self._sharing[pair]
+        ):
+            return probe
+        # A command gets the page like any client, so its failure says nothing about the servers.
+        if not isinstance(self._configured_probes[pair].check.request(), Command):
+            if not probe.failed_while_running:
+                return probe
+            self._excused.add(key)
+        reason = f"{probe.reason}; ignored during the maintenance"
+        return replace(probe, ok=True, reason=reason, may_be_overload=False, has_stalled=False)
+
+    def excused_failures(self) -> set[Pair]:
+        """Return the services and regions whose last check has only passed for their maintenance."""
+        pairs = (self._split(key)[0] for key in self._excused)
+        return {(service, pair[1]) for pair in pairs for service in self._sharing[pair]}
 
     def _is_expected(self, pair: Pair, probe: ProbeResult) -> bool:
         """Return whether to ignore a failed check because of a pause. That of a leader counts."""

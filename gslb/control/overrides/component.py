@@ -46,6 +46,7 @@ from gslb.health.overrides import (
     DrillForward,
     ForceUp,
     Hold,
+    Maintenance,
     Override,
     OverrideIndex,
     Overrides,
@@ -194,6 +195,26 @@ class OverrideControl(Component):
         self._save()
         self._evaluate()
 
+    def apply_maintenance(self, changes: Iterable[Maintenance]) -> None:
+        """Like `apply`, for the starts or ends that MaintenanceApi has checked, and has room for."""
+        now_ms = self._context.now_ms()
+        active = self.overrides.maintenance()
+        for change in changes:
+            self.overrides.add(change, now_ms)
+            if not change.is_over or change.parsed_target.service in active:
+                self._emit_change(change)
+        self._save()
+        self._evaluate()
+
+    def complete_maintenance(self, maintenance: Maintenance) -> None:
+        """End one whose time is up and whose servers are back, during an evaluation."""
+        # It keeps its stamp, so it goes on at the nodes that know of an outage or of an extension.
+        self.overrides.entries[maintenance.key] = over = replace(maintenance, is_over=True)
+        self._save()
+        if self._context.role == "edge":
+            text = f"the maintenance of {over.parsed_target.service} is over"
+            emit(log, "override", over.target, action_of(over), text)
+
     def _record_expired_leases(self) -> None:
         """Tell the history of the end of a lease, which wasn't known at its start."""
         now_ms = self._context.now_ms()
@@ -221,6 +242,8 @@ class OverrideControl(Component):
                 details["until"] = self._format_time(override.expires_ms)
             if isinstance(override, Drain) and override.sessions_until_ms:
                 details["sessions_until"] = self._format_time(override.sessions_until_ms)
+            if isinstance(override, Maintenance) and override.excepted:
+                details["excepted"] = " ".join(override.excepted)
             if violation:
                 details["violated_rule"] = violation
         else:

@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from gslb.health.overrides import (
     Drain,
+    Maintenance,
     Override,
     OverrideIndex,
     ServicePause,
@@ -46,7 +47,9 @@ class Epochs:
 
     def __init__(self, entries: Iterable[Override]) -> None:
         known = (
-            one for one in entries if not (one.parsed_target.pool or isinstance(one, ServicePause))
+            one
+            for one in entries
+            if not (one.parsed_target.pool or isinstance(one, ServicePause | Maintenance))
         )
         self.entries = sorted(known, key=lambda one: one.stamp)
         self._index = OverrideIndex(self.entries)

@@ -88,6 +88,13 @@ def _are_clients_failing(problem: ClusterProblem) -> bool:
     return traits_of(problem.rule).measures_requests and problem.state is ProblemState.ACTIVE
 
 
+def _is_planned(problem: Problem, status: Status) -> bool:
+    """Return whether a maintenance explains a problem. Two primaries corrupt data even then."""
+    if problem.subject.pool in status.maintenance_pools:
+        return problem.rule != "several_leaders"
+    return problem.rule == "no_leader" and problem.subject.service in status.maintenance
+
+
 def _log_omission(text: str, site: str) -> None:
     if not is_repeat(text, site):
         log.warning(text, site)
@@ -248,7 +255,7 @@ class ProblemList(Component):
             level = problem.level or rules[problem.rule].level
             if being_installed and problem.subject.site in being_installed:
                 level = "ticket"
-            if problem.subject.pool in idle:
+            if problem.subject.pool in idle or _is_planned(problem, self._publisher.status):
                 level = "ticket"
             counts[problem.rule, level] += 1
             if counts[problem.rule, level] > RULE_PROBLEMS_MAX and key not in self._seen:

@@ -14,6 +14,8 @@ from gslb.control.traffic.summary import server_changes
 from gslb.model import Balancer, Pool, ServerKey, State
 from gslb.runtime.publisher import Publisher
 
+IN_MAINTENANCE = "its services are in maintenance"
+
 
 class PoolViews:
     """Measures the pools of one region node, for the autoscaler.
@@ -67,6 +69,7 @@ class PoolViews:
         problem = (
             f"the registry is unavailable: {self._registry.reason}" if self._registry.reason else ""
         )
+        in_maintenance = self._publisher.status.maintenance_pools
         for name in names:
             pool = balancer.pools[name]
             declared = self._plans.declared_pools[name]
@@ -79,7 +82,8 @@ class PoolViews:
             view = PoolView(
                 servers=self._pool_servers(pool, declared, forced),
                 load=_compute_load(in_use, active_counts.get(name, 0), finished, new.at - old.at),
-                problem=problem,
+                # A pool that shrank for lack of clients would be too small when they return.
+                problem=problem or (IN_MAINTENANCE if name in in_maintenance else ""),
                 registered=registered.get(name, set()),
                 from_driver=from_driver.get(name, set()),
                 addresses=addresses,

@@ -11,10 +11,32 @@ from gslb.control.plans.component import Plans
 from gslb.control.traffic.models import TRAFFIC, TrafficReport
 from gslb.errors import ChangeRefused, UnknownName
 from gslb.health.overrides import PAUSE_MAX_S, TEXT_MAX, ServicePause
-from gslb.model import Service, service_key
+from gslb.model import Plan, Service, service_key
 from gslb.model.balancing import Queue
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
+
+
+def whole_service(plan: Plan, name: str, field: str) -> Service:
+    """Return the service with a name or an alias, or raise ChangeRefused for the request's `field`."""
+    service = plan.services.get(plan.service_of(name.lower()))
+    if service is None or service.home:
+        names = [key for key, one in plan.services.items() if not one.home]
+        raise ChangeRefused(str(UnknownName("service", name, names)), 404, field)
+    # One team's name must not stand for those of all teams.
+    if service.takes_claims and service.name != name:
+        raise ChangeRefused(f"this is possible only for all of {service.name}", 400, field)
+    return service
+
+
+def check_reach(members: Members, field: str) -> None:
+    """Raise ChangeRefused unless this node can tell all regions of a change."""
+    if not members.is_connected:
+        message = f"no Redis connects {members.node} with the regions, so it can't tell them"
+        raise ChangeRefused(message, 503, field)
+    if not members.knows_enough(time.monotonic()):
+        message = f"{members.node} may not know all nodes yet: try again in a few seconds"
+        raise ChangeRefused(message, 503, field)
 
 
 class PauseApi(Component):
@@ -35,15 +57,7 @@ class PauseApi(Component):
     def _service(self, name: str) -> Service:
         if self._context.region:
             raise ChangeRefused("only an edge can pause a service", 404, "service")
-        plan = self._plans.plan
-        services = {key: service for key, service in plan.services.items() if not service.home}
-        service = services.get(plan.service_of(name.lower()))
-        if service is None:
-            raise ChangeRefused(str(UnknownName("service", name, services)), 404, "service")
-        # One team's name must not stand for those of all teams.
-        if service.takes_claims and service.name != name:
-            raise ChangeRefused(f"only all of {service.name} can be paused", 400, "service")
-        return service
+        return whole_service(self._plans.plan, name, "service")
 
     # Changes
 
@@ -84,13 +98,7 @@ class PauseApi(Component):
         return replace(current, is_over=True, author=author, since_ms=now_ms)
 
     def _check_start(self, target: str, now_ms: int) -> None:
-        members = self._members
-        if not members.is_connected:
-            message = f"no Redis connects {members.node} with the regions, so it can't pause them"
-            raise ChangeRefused(message, 503, "service")
-        if not members.knows_enough(time.monotonic()):
-            message = f"{members.node} may not know all nodes yet: try again in a few seconds"
-            raise ChangeRefused(message, 503, "service")
+        check_reach(self._members, "service")
         for other in self._control.overrides.pauses(now_ms).values():
             if other.target == target and other.is_active(now_ms):
                 left_s = (other.expires_ms - now_ms) / 1000
