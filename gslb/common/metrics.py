@@ -337,6 +337,13 @@ _ALL = (
         _per_service,
     ),
     Metric(
+        "gslb_maintenance_responses_total",
+        "counter",
+        "Requests that got the page of a service in maintenance. They count as neither `ok` nor `failed`.",
+        ("service",),
+        each=_per_service,
+    ),
+    Metric(
         "gslb_http_edge_probes_total",
         "counter",
         "Probes of the cluster's edges that were answered with the self-report.",

@@ -11,6 +11,7 @@ from gslb.model.dnssec import DynamicSignatures, StaticSignatures
 from gslb.model.drills import DrillStep
 from gslb.model.forwarding import Forwarding
 from gslb.model.listeners import Listener
+from gslb.model.maintenance import MaintenancePage
 from gslb.model.pauses import Pause
 from gslb.model.regions import UNKNOWN_HOST, Location, OwnHost, Region, RegionAddresses
 from gslb.model.request_logs import RequestLogRule
@@ -315,6 +316,8 @@ class Status:
             For a lost pool of a split, also those that fail its requests.
         failing_regions: By service, those of the latter whose outage has lasted. Sessions leave them.
         paused: The services whose new requests wait at this region node, because of `gslb pause`.
+        maintenance: The services whose clients get the 503 page. Edges have this, too.
+        maintenance_pools: The pools that serve only these. They count as healthy for the region.
         reconnects: The services whose clients should ask DNS again, if they have connected since
             this monotonic time. So should those of Hosts that name no service, from the earliest
             of these times. See control/overrides/client_return.py.
@@ -367,6 +370,8 @@ class Status:
     full_regions: Mapping[ServicePool, frozenset[str]] = field(default_factory=dict)
     failing_regions: Mapping[str, frozenset[str]] = field(default_factory=dict)
     paused: Mapping[str, Pause] = field(default_factory=dict)
+    maintenance: Mapping[str, MaintenancePage] = field(default_factory=dict)
+    maintenance_pools: frozenset[str] = frozenset()
     reconnects: Mapping[str, float] = field(default_factory=dict)
     drill: DrillStep | None = None
     passed_drills: frozenset[str] = frozenset()

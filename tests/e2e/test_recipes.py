@@ -14,6 +14,7 @@ from tests.support.clusters.sandbox import ROOT, free_port, running, until
 from tests.support.config.config_file import parse
 from tests.support.proxy.reference_proxies import nginx_at
 from tests.support.repo.features import example
+from tests.support.services.redis_server import RedisServer
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("nginx")]
 
@@ -71,7 +72,7 @@ def start(small, localize):
     """Returns a function that starts eu-west with the recipe below a heading, and other nodes."""
     with contextlib.ExitStack() as stack:
 
-        def start_recipe(heading, *nodes):
+        def start_recipe(heading, *nodes, redis=()):
             recipe = parse(localize(block(PAGE, heading, "yaml")))
             settings = recipe["balancer"]
             if "pools" not in settings:  # it is for gslb.yaml
@@ -87,7 +88,7 @@ def start(small, localize):
             key.touch(mode=0o600)
             key.write_text("0123456789abcdef" * 4)
             small.file("gslb.yaml").add("secrets", {"cookie": {"file": key}})
-            stack.enter_context(running(small.cluster(), "eu-west", *nodes))
+            stack.enter_context(running(small.cluster(*redis), "eu-west", *nodes))
             until(lambda: states(small) == {"up"}, 30, "the servers pass their checks")
 
         yield start_recipe
@@ -146,9 +147,9 @@ def test_inference_servers_take_over_refused_posts_and_all_get_a_stream(small, s
     assert servers == {b"127.0.4.1", b"127.0.4.2"}
 
 
-def start_with_front_door(box, start, heading):
+def start_with_front_door(box, start, heading, *redis):
     box.file("gslb.yaml").set("edge/frontdoor/mode", "proxy")
-    start(heading, "edge-1")
+    start(heading, "edge-1", redis=redis)
     until(lambda: send(box, "/health", port=FRONT_DOOR).status == 200, 30, "the edge forwards")
 
 
@@ -160,11 +161,18 @@ def test_a_blocked_address_is_also_refused_behind_the_front_door(small, start):
             assert send(small, "/", client=client, port=port, **forged).status == status
 
 
-def test_only_operators_get_past_the_maintenance_page(small, start):
+@pytest.fixture
+def redis_url():
+    with RedisServer() as redis:
+        yield redis.url
+
+
+@pytest.mark.needs("redis-server")
+def test_only_operators_get_past_the_maintenance_page(small, redis_url, start):
     """tests/simulated/overrides/test_maintenance.py has the alerts and the failover."""
-    start_with_front_door(small, start, "Blocking an address")
+    start_with_front_door(small, start, "Blocking an address", redis_url)
     command = "maintenance", "www.example.com", "--for", "30m", "--except", "127.0.9.0/24"
-    # The command waits for the sample's other regions, which don't run.
+    # The edge must first listen for other nodes. us-east doesn't run, and so never confirms.
     until(lambda: "not confirmed by" in small.gslb(*command).stderr, 30, "the edge knows all nodes")
     for port in (REGION, FRONT_DOOR):
         for method in ("GET", "POST") * 5:  # enough to open a circuit breaker

@@ -20,7 +20,9 @@ export const overrideUrl = (action, target) => `#overrides/${action}/${encodeURI
 
 /** The URL of the form that ends an active override. A target may have both a state and a weight. */
 export const endUrl = (override) =>
-  overrideUrl(override.action.startsWith("weight") ? "weight:auto" : "auto", override.target);
+  override.action === "maintenance"
+    ? `#maintenance/${override.target.split("@")[0]}`
+    : overrideUrl(override.action.startsWith("weight") ? "weight:auto" : "auto", override.target);
 
 export const section = (className, title, aside, ...content) =>
   h(
@@ -253,7 +255,13 @@ export function problemNotices(problems) {
   ];
 }
 
-const ACTION_LABELS = { drain: "draining", down: "forced down", up: "forced up", pause: "paused" };
+const ACTION_LABELS = {
+  drain: "draining",
+  down: "forced down",
+  up: "forced up",
+  pause: "paused",
+  maintenance: "in maintenance",
+};
 
 export const actionLabel = (action) => ACTION_LABELS[action] || `${action.replace(":", " ")} %`;
 

@@ -82,7 +82,11 @@ function formControls(name, form, onEdit) {
 // Fills `container` with the forms that fit the present state of the service.
 async function showForms(container, name) {
   const running = (await get("/maintenance")).services[name];
-  const form = { for: "30m", except: running?.excepted.join(" ") ?? "", reason: running?.reason ?? "" };
+  const form = {
+    for: "30m",
+    except: running?.excepted.join(" ") ?? "",
+    reason: running?.reason ?? "",
+  };
   const networks = () => form.except.split(/[\s,]+/).filter(Boolean);
   const again = () => showForms(container, name);
   const start = change(
@@ -90,7 +94,8 @@ async function showForms(container, name) {
     () => ({ ...form, services: [name], except: networks() }),
     again,
   );
-  const end = running && change("End maintenance", () => ({ services: [name], action: "end" }), again);
+  const end =
+    running && change("End maintenance", () => ({ services: [name], action: "end" }), again);
   await Promise.all([start.renew(), end?.renew()]);
   container.replaceChildren(
     formControls(name, form, start.renew),

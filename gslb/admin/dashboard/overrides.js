@@ -56,7 +56,7 @@ function requestBody(form) {
 // `preview` is the response of a dry run.
 const gain = (region) => region.share_after - region.share;
 
-const effectList = (effects) =>
+export const effectList = (effects) =>
   h(
     "ul.effects",
     {},

@@ -25,6 +25,7 @@ from gslb.balancer.proxy.connection import Connection, HeldConnection
 from gslb.balancer.proxy.handler import RequestHandler, SharedComponents
 from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.long_connections import LongConnections
+from gslb.balancer.proxy.maintenance import MaintenanceGate
 from gslb.balancer.proxy.phases import QUEUED, STREAMING
 from gslb.balancer.proxy.reconnects import Reconnects
 from gslb.balancer.proxy.regions.pauses import Pauses
@@ -179,6 +180,7 @@ class Proxy:
         self._pauses = Pauses(clock, self.meter, control.send_pause_progress)
         self.primary_gate = PrimaryGate(runtime, self.failover, self._pauses)
         self.passwords = PasswordChecker(runtime.limit_log, clock)
+        self.maintenance = MaintenanceGate(runtime)
         self._rules = self._new_rules()
         self._rules.logins = Logins(runtime, self.connector, self.failover, self.passwords)
         self._spans = SpanRecorder(runtime, control.send_spans)
@@ -251,6 +253,7 @@ class Proxy:
                 pool.update_status(pool.state.pool, statuses[name], now)
             self.reporter.update(status.breakers)
 
+        self._follow_maintenance(world, balancer)
         self.meter.update(status)
         self.spillover.update(status.spillover_key, status.drill)
         self.sticky.session_share = status.session_share
@@ -288,6 +291,14 @@ class Proxy:
             self._shared = self._shared._replace(handler_type=kind)
             for connection in self.connections:
                 change_class(connection.handler, kind)
+
+    def _follow_maintenance(self, world: World, balancer: Balancer) -> None:
+        """Compile the routes again when the first maintenance begins, and when the last one ends."""
+        self.maintenance.update(world, self._counters(world.plan))
+        if self.maintenance.step != self._rules.maintenance_step:
+            self._rules.maintenance_step = self.maintenance.step
+            secrets = world.plan.session_secret, *world.plan.old_session_secrets
+            self._rules.configure(balancer, self.pools, secrets)
 
     def _primaries(self) -> tuple[object, ...]:
         """Return the facts that decide which regions may execute a service's writes."""
@@ -632,7 +643,7 @@ class Proxy:
                 runtime.sweeper.start(self._release_new_streams)
             if failures := runtime.failures.take():
                 self.report_failures(failures)
-            if samples := self.meter.take():
+            if samples := self.maintenance.as_evidence(self.meter.take()):
                 self._send_request_samples(samples, now - self._metered_at)
                 self._region_retries.observe(samples, now)
             if (drill := self.meter.drill) and (counts := drill.take()):

@@ -78,9 +78,11 @@ class Rules:
         own_edits: The changes to the proxy's own errors and redirects.
         is_shedding: Whether requests take the `shedding_steps` of their route.
         logins: Has the steps for `auth`. Set it before `configure`.
+        maintenance_step: That of maintenance.py, while it is needed. The same applies.
     """
 
     logins: Logins
+    maintenance_step: Step | None = None
 
     def __init__(
         self,
@@ -241,6 +243,8 @@ class Rules:
         if config.cors is not None:
             for_all = self._runtime.balancer.response_fields
             yield partial(_answer_preflight, preflight_edits(for_all, config))
+        if self.maintenance_step is not None:
+            yield self.maintenance_step
         limits = request_limits(self._runtime.balancer, config)
         if limits.body_bytes_max:
             yield partial(_limit_body, limits)

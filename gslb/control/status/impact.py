@@ -103,6 +103,7 @@ def _evident_impact(facts: ClusterFacts, *, loss_first: bool = False) -> ClientI
         impact
         or _of_rows(facts, attrgetter("client_errors"), "of the requests get a 4xx status")
         or _of_rows(facts, attrgetter("slow"), "of the requests are slow")
+        or _in_maintenance(facts)
     )
     if impact is None:
         return None
@@ -156,6 +157,14 @@ def _unserved(facts: ClusterFacts) -> ClientImpact | None:
         text = "No edge is reporting, so DNS queries may get no answer"
         return ClientImpact(level="unknown", text=text)
     return None
+
+
+def _in_maintenance(facts: ClusterFacts) -> ClientImpact | None:
+    """The level is "unknown": the page is intended, but its clients aren't served."""
+    if not (names := facts.status.maintenance):
+        return None
+    text = f"The clients of {some_names(names)} get the maintenance page"
+    return ClientImpact(level="unknown", text=text, subject=Subject(service=min(names)))
 
 
 def _without_impact(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpact:

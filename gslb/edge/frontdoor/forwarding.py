@@ -145,6 +145,7 @@ class ForwardingProxy(Proxy):
         }
         self._report_region()
         self.runtime.start_hold.follow(world)
+        self.maintenance.update(world, counters)
 
         # A region that was forced down still works, so its requests are left to finish.
         down = {

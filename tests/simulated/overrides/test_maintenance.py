@@ -4,8 +4,6 @@ import re
 import shlex
 from pathlib import Path
 
-import pytest
-
 from gslb.control.overrides.maintenance.component import MaintenanceControl
 from tests.simulation.active_passive import DECIDED_S, configured
 from tests.simulation.canaries import apply, edit_routes, prepare, visit

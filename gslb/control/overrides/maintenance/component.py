@@ -130,7 +130,8 @@ class MaintenanceControl(Component):
 
     def _serves(self, pool: str, status: Status) -> bool:
         """Whether a pool has a server in use. After a start, that takes a check, and no assumption."""
-        for server, watched in self._servers.pools[pool].members:
+        watched_pool = self._servers.pools.get(pool)  # the monitor may have yet to get a new Plan
+        for server, watched in watched_pool.members if watched_pool else ():
             key = str(ServerKey(pool, server.id))
             is_known = watched is None or watched.tracker.state is not State.UNKNOWN
             if server.weight and is_known and key not in status.servers:

@@ -4,10 +4,12 @@ import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from dataclasses import replace
 
 from gslb.balancer.maintenance_scope import users_of_pools
 from gslb.common.text import some_names
-from gslb.config.compile.plan import compile_plan
+from gslb.config.compile.balancer import compile_balancer
+from gslb.config.compile.plan import balancer_services, compile_plan
 from gslb.config.schema.config import Config
 from gslb.control.overrides.maintenance.models import MaintenancePreview, MaintenanceRequest
 from gslb.control.overrides.models import Effect
@@ -21,16 +23,15 @@ PoolUsers = Mapping[tuple[str, str], AbstractSet[str]]  # by region and pool
 
 
 def users_in_all_regions(config: Config) -> PoolUsers:
-    """Return `users_of_pools` for each region. This compiles their Plans, so call it in a thread."""
-    plans = (
-        (region, compile_plan(config, generation=0, region=region, geo=None))
-        for region in config.balancers
-    )
-    return {
-        (region, pool): users
-        for region, plan in plans
-        for pool, users in users_of_pools(plan).items()
-    }
+    """Return `users_of_pools` for each region. This compiles their routes, so call it in a thread."""
+    plan = compile_plan(config)  # that of each region would take longer, and stay in memory
+    services = balancer_services(config, plan.regions, plan.services)
+    users: dict[tuple[str, str], AbstractSet[str]] = {}
+    for region, section in config.balancers.items():
+        balancer = compile_balancer(section, plan.regions[region], services)
+        own = users_of_pools(replace(plan, balancer=balancer, listeners=section.listen))
+        users |= {(region, pool): names for pool, names in own.items()}
+    return users
 
 
 def preview_start(

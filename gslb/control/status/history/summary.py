@@ -127,7 +127,7 @@ def past_overrides(
     recorded_by: dict[Hashable, set[str]] = {}  # the nodes that have an event for it
     for event in sorted(events, key=lambda event: event.at):
         at_s = event.at
-        key = (event.subject, event.state.startswith("weight"), event.state.startswith("pause"))
+        key = (event.subject, *map(event.state.startswith, ("weight", "pause", "maintenance")))
         override = PastOverride(
             target=event.subject,
             action=event.state,
