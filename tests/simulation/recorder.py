@@ -290,6 +290,8 @@ class Recorder:
         self._run("alerts silence", "error_rate")
         self._run("alerts unsilence", "error_rate")
         self._run("alerts silence", "latency --for 1d --reason test")
+        self._run("maintenance", f"shop.{ZONE} --for 1m --except 10.0.7.0/24 --reason test")
+        self._run("maintenance", f"shop.{ZONE} --end")
         self._run("override force", "up virginia")
         self._run("override force", "up dublin/web/dublin-web-1 --for 5s")
         self._run("drain --dry-run", "virginia")

@@ -20,6 +20,7 @@ import { serviceView } from "/page/service.js";
 import { regionView } from "/page/region.js";
 import { serversView } from "/page/servers.js";
 import { nodesView } from "/page/nodes.js";
+import { maintenanceView } from "/page/maintenance.js";
 import { overridesView } from "/page/overrides.js";
 import { timelineView } from "/page/timeline.js";
 import { reportView } from "/page/report.js";
@@ -34,6 +35,7 @@ const VIEWS = {
   servers: serversView,
   nodes: nodesView,
   overrides: overridesView,
+  maintenance: maintenanceView,
   time: timelineView,
   report: reportView,
 };

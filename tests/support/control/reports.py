@@ -132,6 +132,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "drained": False,
         "internal_connections": 2,
         "tunnels_left": 3,
+        "maintenance": {"www.example.com": [["eu-west", "pool web has no server"]]},
         "pauses": {
             "0123456789abcdef": {
                 "state": "resuming",

@@ -51,7 +51,6 @@ def preview_start(
         *_region_effects(services, config, status),
         *_pool_effects(set(names), status.maintenance.keys(), users),
         Effect("note", "Running requests, streams and WebSockets stay until their servers stop."),
-        Effect("note", "If servers are still down at the end, the page stays, and you are paged."),
     ]
     if running := status.maintenance.keys() & names:
         text = f"This replaces the end and the excepted networks of {some_names(running)}."
@@ -128,3 +127,6 @@ def _pool_effects(
     if covered:
         text = f"You may stop the servers of {some_names(covered)}: nobody is moved or paged."
         yield Effect("ok", text)
+        yield Effect(
+            "note", "If they are still down at the end, the page stays, and you are paged."
+        )
