@@ -37,7 +37,7 @@ class MaintenanceRequest(StrictModel):
         MaxLen(SERVICES_MAX),
         doc("their names or aliases"),
     ]
-    action: Literal["start", "end"] = "start"
+    action: Annotated[Literal["start", "end"], doc("the default is `start`")] = "start"
     duration: Annotated[
         Annotated[Duration, DurationRange("1s", "366d")] | None,
         doc("the time until the planned end, such as `30m`; `start` needs it", "for"),
