@@ -48,6 +48,7 @@ nav:
       - Writing each setting once: howto/shared-settings.md
       - When users move: concepts/failover.md
       - Drain and override: howto/draining.md
+      - Maintenance: howto/maintenance.md
       - Run drills: howto/drills.md
       - Alerts: howto/alerts.md
       - Install and upgrade: howto/deploy.md

@@ -65,6 +65,7 @@ COMMANDS_BY_TASK = {
         ("undrain", "overrides", "Let health checks decide again."),
         ("override", "overrides", "Force a region or server up or down, or change its weight."),
         ("pause", "pause", "Let a service's requests wait while a command runs."),
+        ("maintenance", "maintenance", "Show a service's 503 page while you work on its servers."),
         ("servers", "servers", "List and change a region's servers, and show their scaling."),
         ("drill", "drill", "Take a region out, and measure what clients see."),
     ),

@@ -55,6 +55,8 @@ from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.drain_cost_api import DrainCosts
 from gslb.control.overrides.drain_progress import DrainProgress
 from gslb.control.overrides.drills.component import DrillControl
+from gslb.control.overrides.maintenance.api import MaintenanceApi
+from gslb.control.overrides.maintenance.component import MaintenanceControl
 from gslb.control.overrides.pauses.api import PauseApi
 from gslb.control.overrides.pauses.component import PauseControl
 from gslb.control.overrides.previews import OverridePreviews
@@ -246,6 +248,10 @@ class Components:
             self._override_api,
             self.pauses,
             PauseApi(context, plans, self.members, self.overrides),
+            self.maintenance,
+            MaintenanceApi(
+                context, plans, publisher, self.members, self.overrides, self.maintenance
+            ),
             self.drills,
             # Health
             self.capacity,
@@ -458,6 +464,9 @@ class Components:
             self.servers,
             self.services,
             self._old_workers,
+        )
+        self.maintenance = MaintenanceControl(
+            context, plans, members, self.overrides, self.servers.health, self.services
         )
         self._precheck = ServerPreCheck(context, plans, publisher, self.prober)
         self.signing = ZoneSigning(
