@@ -182,7 +182,11 @@ def add(**host_values: Any) -> None:
     for host in added:
         if host.region in folder.config.regions:
             steps.append(_traffic_step(layout.regions[host.region], host))
-    _print_steps([*steps, *delegation_steps("add", config, folder.config)])
+    steps += delegation_steps("add", config, folder.config)
+    # Their remedies may belong in the new files, so these are written all the same.
+    if errors := "".join(f"\n  {problem}" for problem in config.tolerated):
+        steps.insert(0, f"Correct these errors, which stop `gslb check` and `gslb apply`:{errors}")
+    _print_steps(steps)
 
 
 def _copy_notes(common: CommonSettings) -> Iterator[str]:
@@ -312,6 +316,6 @@ def _apply_step(before: Config, after: Config) -> str:
 
 
 def _print_steps(steps: Sequence[str]) -> None:
-    echo("The files are changed and checked. Next:")
+    echo("The files are changed. Next:")
     for number, step in enumerate(steps, 1):
         echo(f"\n{number}. {step}")

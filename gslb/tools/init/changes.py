@@ -62,7 +62,9 @@ def current_layout(folder: ClusterFolder) -> ClusterLayout:
     checks = [pool.health.check for pool in pools if pool.health]
     checks += [region.check for region in config.regions.values() if region.check]
     layout.health_path = next((one.path for one in checks if isinstance(one, HttpCheck)), "/")
-    limits = {server.max_connections for pool in pools for server in pool.servers}
+    name = CommonSettings.of(folder.texts).pool  # another one may be that of a sign-on service
+    alike = [one.pools[name] for one in config.balancers.values() if name in one.pools] or pools
+    limits = {server.max_connections for pool in alike for server in pool.servers}
     if len(limits) == 1:
         layout.max_connections = limits.pop() or None
     return layout

@@ -84,6 +84,21 @@ def test_settings_that_differ_between_regions_are_named_and_not_copied():
     assert [*paris.response_headers.set] == ["Strict-Transport-Security"]
 
 
+def test_a_second_pool_does_not_keep_the_limit_of_the_servers_from_a_new_region():
+    for file in REGIONS:
+        file.update("balancer/pools/web/servers/0", max_connections=10)
+        file.add("balancer/pools/sso", {"servers": ["127.0.0.1:4180"]})
+    _, paris, _ = add()
+    assert [server.max_connections for server in paris.pools["web"].servers] == [10]
+
+
+def test_the_first_step_after_adding_another_balancer_is_to_give_it_the_guards():
+    ConfigFile(MAIN).update("balancer", allow=["10.0.0.0/8"])
+    output = " ".join(gslb("hosts add --balancer Paris 192.0.2.99").split())
+    assert "1. Correct these errors" in output
+    assert "guarded_services" in output
+
+
 def test_a_region_with_another_address_family_gets_the_shared_listeners_for_it():
     ConfigFile(MAIN).set("balancer/listen/0/http2", False)
     gslb("hosts add --region Paris 2001:db8::80 10.0.0.1:8000")
