@@ -22,9 +22,9 @@ _LOCATION = re.compile(rb"\nlocation:[ \t]*+((?:https?://[^/\s]++)?)(/[^?#\r]*+)
 _ORIGIN = re.compile(rb"\nlocation:[ \t]*+(https?://[^/?#\s]++)(?=[/?#\r])", re.IGNORECASE)
 
 # The groups are a Set-Cookie line up to the value of its last Path, which is the one that counts
-# (RFC 6265 §5.3), and that value. Browsers ignore one that doesn't begin with a slash.
+# (RFC 6265 §5.3), that value, and the rest. Browsers ignore a Path that doesn't begin with a slash.
 _COOKIE_PATH = re.compile(
-    rb"(\n(?i:set-cookie):[^\r\n]*;[ \t]*+(?i:path)[ \t]*+=[ \t]*+)([^;\s]*+)"
+    rb"(\n(?i:set-cookie):[^\r\n]*;[ \t]*+(?i:path)[ \t]*+=[ \t]*+)([^;\s]*+)([^\r\n]*+)"
 )
 
 # Whether a head may have anything for a LocationRewrite. Most have not, and need only this search.
@@ -89,7 +89,10 @@ class LocationRewrite:
         return head[:start] + path.encode("latin-1") + head[match.end() :]
 
     def apply_to_cookies(self, head: bytes) -> bytes:
-        """Correct the Path of each cookie that a browser wouldn't send back to the server."""
+        """Repeat each cookie that a browser wouldn't send back to the route, with a corrected Path.
+
+        The original stays. It may be meant for another route, as that of a login page often is.
+        """
         return _COOKIE_PATH.sub(self._with_client_path, head)
 
     def _with_client_path(self, cookie: re.Match[bytes]) -> bytes:
@@ -102,9 +105,9 @@ class LocationRewrite:
             new_path: str | None = self._client_prefix.rstrip("/") or "/"
         else:
             new_path = self._client_path(path)
-        if new_path is None or ";" in new_path:
+        if new_path is None or new_path == path or ";" in new_path:
             return cookie[0]
-        return cookie[1] + new_path.encode("latin-1")
+        return b"%b\r%b%b%b" % (cookie[0], cookie[1], new_path.encode("latin-1"), cookie[3])
 
     def _client_path(self, path: str) -> str | None:
         """Return the path by which clients reach a path of the server, if there is one."""

@@ -5,6 +5,7 @@ another response for the service's name, and it applies CORS to each redirect (F
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 
 from gslb.balancer.routing.cors import PREFLIGHT_FIELDS, Cors, choose_for_cors
@@ -40,9 +41,10 @@ def route_edit(plan: Plan) -> ResponseEdit | None:
     balancer = plan.balancer
     if balancer is not None and balancer.region:
         has_fields = any(route.response_fields or route.cors for route in balancer.routes)
-        return _RoutesEdit({"": balancer.routes}, lambda _: "") if has_fields else None
-    routes = plan.forwarding.service_routes
-    return _RoutesEdit(routes, plan.service_of) if routes else None
+        groups = {"": balancer.routes}
+        return _RoutesEdit(groups, lambda _: "", balancer.response_fields) if has_fields else None
+    routes, door = plan.forwarding.service_routes, plan.forwarding.balancer
+    return _RoutesEdit(routes, plan.service_of, door.response_fields) if routes else None
 
 
 def constant_lines(routes: Iterable[Route]) -> dict[bytes, bytes] | None:
@@ -68,12 +70,15 @@ def constant_lines(routes: Iterable[Route]) -> dict[bytes, bytes] | None:
 
 
 class _RouteFields:
-    """The compiled `response_headers` and `cors` of one route."""
+    """The compiled `response_headers` and `cors` of one route, which follow the edits `for_all`."""
 
     __slots__ = ("cors", "edits")
 
-    def __init__(self, route: Route) -> None:
+    def __init__(self, route: Route, for_all: HeadEdits | None = None) -> None:
         own = for_any_status(route.response_fields)
+        if own and (first := for_any_status(for_all)):
+            # A front door may repeat its services' fields, and most are invalid if they come twice.
+            own = replace(own, add=without_fields(own, dict((*first.set, *first.add))).add)
         self.cors = route.cors and Cors(route.cors)
         self.edits = {
             b"https": own_response_edits(own),
@@ -92,14 +97,18 @@ class _RoutesEdit:
     Args:
         groups: Lists of routes, by any name.
         group_of: Returns that name for a host name.
+        for_all: The edits that each response has got before.
     """
 
     def __init__(
-        self, groups: Mapping[str, Sequence[Route]], group_of: Callable[[str], str]
+        self,
+        groups: Mapping[str, Sequence[Route]],
+        group_of: Callable[[str], str],
+        for_all: HeadEdits | None,
     ) -> None:
         self._groups = groups
         self._group_of = group_of
-        self._routers = OnDemand(partial(_router, groups))
+        self._routers = OnDemand(partial(_router, groups, for_all))
 
     def __call__(self, response: bytes, request: RequestVariables) -> bytes:
         # An unreadable request has no host.
@@ -115,6 +124,10 @@ class _RoutesEdit:
         return route.apply(head, request) + body
 
 
-def _router(groups: Mapping[str, Sequence[Route]], name: str) -> Router[_RouteFields]:
+def _router(
+    groups: Mapping[str, Sequence[Route]], for_all: HeadEdits | None, name: str
+) -> Router[_RouteFields]:
     routes = groups[name]
-    return Router(routes, OnDemand[int, _RouteFields](lambda index: _RouteFields(routes[index])))
+    return Router(
+        routes, OnDemand[int, _RouteFields](lambda index: _RouteFields(routes[index], for_all))
+    )

@@ -143,6 +143,7 @@ def test_a_marked_request_that_is_sent_elsewhere_is_in_no_loop():
         ("/*", "/shop/", "s=1; Path=/shop/cart", "s=1; Path=/cart"),
         ("/a/*", "/shop/v2/", "s=1; Path=/shop", "s=1; Path=/a"),
         ("/a", "/b", "s=1; Path=/b/", "s=1; Path=/a"),
+        ("/app/*", "/", "s=; Path=/admin; Max-Age=0", "s=; Path=/app/admin; Max-Age=0"),
         # The browser sends these already.
         ("/app/*", "/", "__Host-s=1; Path=/; Secure", None),
         ("/app/*", "/", "s=1; Path=/app", None),
@@ -159,7 +160,15 @@ def test_a_marked_request_that_is_sent_elsewhere_is_in_no_loop():
         ("/a;b/*", "/", "s=1; Path=/admin", None),
     ],
 )
-def test_a_cookie_gets_the_path_at_which_the_browser_sends_it(route_path, prefix, cookie, expected):
-    head = "HTTP/1.1 200 OK\r\nSet-Cookie: {0}\r\nX: a; Path=/b\r\nset-cookie:{0}\r\n\r\n".format
-    result = LocationRewrite(route_path, prefix).apply_to_cookies(head(cookie).encode())
-    assert result.decode() == head(expected or cookie)
+def test_a_cookie_is_also_set_for_the_path_of_its_route(route_path, prefix, cookie, expected):
+    """The original stays, because it may be meant for another route."""
+
+    def head(*cookies):
+        first, second = (
+            "".join(f"{name}{one}\r\n" for one in cookies if one)
+            for name in ("Set-Cookie: ", "set-cookie:")
+        )
+        return f"HTTP/1.1 200 OK\r\n{first}X: a; Path=/b\r\n{second}\r\n".encode()
+
+    result = LocationRewrite(route_path, prefix).apply_to_cookies(head(cookie))
+    assert result == head(cookie, expected)
