@@ -43,7 +43,7 @@ from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
 lazy from gslb.http.tls.certificates import parse_pair, unsuitable
 lazy from gslb.http.tls.loader import read_authorities, read_pair
-lazy from gslb.http.tls.renewal import RenewalCheck
+lazy from gslb.http.tls.renewal import RenewalCheck, missing_issuer
 
 CHECK_INTERVAL_S = 2.0
 # A refused certificate may become usable without a change: by the time, or by its permissions.
@@ -105,6 +105,8 @@ class CertificateWatcher(Component):
         # The files whose contents aren't in use. They are tried again, even without a change.
         self._refused: set[KeyPair | str] = set()
         self._retry_at = 0.0
+        # The last certificate with a path to a known CA, if the one in use lacks its issuer.
+        self._last_trusted: dict[KeyPair | str, CertifiedKey] = {}
 
     async def run(self) -> None:
         while True:
@@ -134,6 +136,7 @@ class CertificateWatcher(Component):
         }
         self.errors = {key: error for key, error in self.errors.items() if key in wanted}
         self._refused &= wanted
+        self._last_trusted = {key: old for key, old in self._last_trusted.items() if key in wanted}
         self._retry_at = 0.0
 
         # The previous keys stay until the next check. Workers need them until they have the Plan,
@@ -253,14 +256,23 @@ class CertificateWatcher(Component):
             error = TlsError(f"{pair.certificate} {error}", error.remedy)
             if check.is_valid(old):
                 raise error
-        # A move to a private CA looks like this, too, so it is no problem.
-        if error is None and Purpose.SERVER in self._purposes[pair] and check.loses_trust(old, new):
-            text = (
-                f"{pair.certificate} is reloaded, and has no path to a CA that this node knows: "
-                "if clients don't trust its issuer, use the full chain"
-            )
-            emit(log, "certificate", pair.certificate, "unverified", text)
-        return new, error
+        trusted = self._last_trusted.pop(pair, old)
+        if (
+            error
+            or Purpose.SERVER not in self._purposes[pair]
+            or not check.loses_trust(trusted, new)
+        ):
+            return new, error
+        if error := missing_issuer(new):
+            self._last_trusted[pair] = trusted
+            return new, TlsError(f"{pair.certificate} {error}", error.remedy)
+        # A move to a private CA looks like this, so it is no problem.
+        text = (
+            f"{pair.certificate} is reloaded, and has no path to a CA that this node knows: "
+            "if clients don't trust its issuer, use the full chain"
+        )
+        emit(log, "certificate", pair.certificate, "unverified", text)
+        return new, None
 
     def _lost_names(
         self, pairs: Mapping[KeyPair, CertifiedKey], pair: KeyPair, new: CertifiedKey
@@ -303,7 +315,8 @@ class CertificateWatcher(Component):
     ) -> None:
         """Update `loaded[key]` if `files` have changed, or with `retry` if they had a problem."""
         stamp = tuple(file_stamp(path) for path in files)
-        if self._file_stamps.get(key) == stamp and not (retry and key in self._refused):
+        is_open = key in self._refused or key in self._last_trusted
+        if self._file_stamps.get(key) == stamp and not (retry and is_open):
             return
         self._file_stamps[key] = stamp
 
@@ -321,7 +334,9 @@ class CertificateWatcher(Component):
         self._refused.discard(key)
         if defect is not None:
             outcome = "it is in use, because the previous one has expired"
-            if isinstance(key, str):
+            if key in self._last_trusted:
+                outcome = "it is in use, but only clients that know this issuer accept it"
+            elif isinstance(key, str):
                 outcome = "only its readable certificates are trusted"
             self._report(key, defect, outcome)
         # The first load of a file isn't an event. A recovery or a change of its contents is.

@@ -29,6 +29,7 @@ _NO_PATH = frozenset({2, 7, 9, 10, 18, 19, 20, 21})
 HANDOVER_S = 60
 _LEAF_END = b"-----END CERTIFICATE-----\n"
 _REMEDY = "use the full chain that the CA has issued, such as fullchain.pem"
+_REMEDY_OR_ROOT = f"{_REMEDY}. If that issuer is a root, append it to the file"
 
 
 class RenewalCheck:
@@ -81,8 +82,7 @@ class RenewalCheck:
             is_complete = is_signed or _is_from_root(new_leaf, old_issuers)
             if is_sibling and not is_complete and not self._has_path(new):
                 name = new_leaf.issuer.rfc4514_string()
-                remedy = f"{_REMEDY}. If that issuer is a root, append it to the file"
-                return TlsError(f"lacks the intermediate certificate {name!r}", remedy)
+                return TlsError(f"lacks the intermediate certificate {name!r}", _REMEDY_OR_ROOT)
         return None
 
     def lost_purpose(
@@ -156,6 +156,14 @@ class RenewalCheck:
                     text = f"has no path to its root: {error.verify_message}"
                     return missing or TlsError(text, _REMEDY)
         return None if has_path else missing
+
+
+def missing_issuer(material: CertifiedKey) -> TlsError | None:
+    """Return an error unless a chain contains the certificate that has signed its leaf."""
+    chain = [member.certificate for member in parse_chain(material.certificate)]
+    if any(_has_signed(one, chain[0]) for one in chain):
+        return None
+    return TlsError("lacks the certificate of its issuer", _REMEDY_OR_ROOT)
 
 
 def _has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:

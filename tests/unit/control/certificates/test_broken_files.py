@@ -147,11 +147,29 @@ def test_a_move_to_an_unknown_ca_is_used_and_only_logged_if_the_old_one_was_know
 ):
     node = Node(new_node, tmp_path, knows_root=knows_root)
     other = Authority(tmp_path / "new", name, organization=organization)
-    leaf = node.install(b"", other)
+    leaf = node.install(pem(other), other)
     for _ in range(2):
         assert node.check() == ""
         assert node.serves(leaf)
     assert caplog.text.count("has no path to a CA that this node knows") == knows_root
+
+
+@pytest.mark.parametrize("remedy", ["full chain", "probe.ca"])
+def test_a_move_to_another_ca_without_its_intermediate_is_reported_until_it_is_mended(
+    wait, node, remedy
+):
+    other = Authority(node.folder / "new", "other", node.root, "Other")
+    for _ in range(2):  # the next renewal has the same mistake
+        leaf = node.install(b"", other)
+        for _ in range(2):
+            assert "lacks the certificate of its issuer" in node.check()
+            assert node.serves(leaf)
+
+    if remedy == "full chain":
+        node.install(pem(other), other)
+    else:
+        node.root.file.write_bytes(pem(node.root, other))
+    assert node.check() == ""
 
 
 VALID = {
