@@ -103,6 +103,7 @@ def secure(tmp_path_factory):
     west.update(
         "balancer",
         workers=2,
+        response_headers={"set": {"Strict-Transport-Security": "max-age=60", "X-Site": "eu"}},
         listen=[
             address["plain"],
             {
@@ -397,6 +398,8 @@ def test_http_is_redirected_to_https(secure):
         done = secure.curl("www.example.com", port=port, path="/a/b?c=d", scheme="http")
         assert done.stdout.startswith("HTTP/1.1 301 ")
         assert f"Location: {base}/a/b?c=d\n" in done.stdout.replace("\r", "")
+        assert "X-Site: eu" in done.stdout
+        assert "Strict-Transport-Security" not in done.stdout
         assert secure.curl(
             "www.example.com", "-d", "x", port=port, scheme="http"
         ).stdout.startswith("HTTP/1.1 308 ")

@@ -36,6 +36,11 @@ def preflight_edits(for_all: HeadEdits | None, route: Route) -> HeaderEdits | No
     return own_response_edits(for_all, own and without_fields(own, PREFLIGHT_FIELDS))
 
 
+def edits_without_tls(edits: HeadEdits | None) -> HeaderEdits | None:
+    """Compile the edits for an own response that travels without TLS."""
+    return own_response_edits(edits and without_fields(edits, _ONLY_WITH_TLS))
+
+
 def route_edit(plan: Plan) -> ResponseEdit | None:
     """Return the edit for a region's or an edge's Plan, or None if no route would change anything."""
     balancer = plan.balancer
@@ -82,7 +87,7 @@ class _RouteFields:
         self.cors = route.cors and Cors(route.cors)
         self.edits = {
             b"https": own_response_edits(own),
-            b"http": own_response_edits(own and without_fields(own, _ONLY_WITH_TLS)),
+            b"http": edits_without_tls(own),
         }
 
     def apply(self, head: bytes, request: RequestVariables) -> bytes:

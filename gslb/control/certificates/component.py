@@ -335,7 +335,7 @@ class CertificateWatcher(Component):
         if defect is not None:
             outcome = "it is in use, because the previous one has expired"
             if key in self._last_trusted:
-                outcome = "it is in use, but only clients that know this issuer accept it"
+                outcome = "it is in use, but many clients refuse it"
             elif isinstance(key, str):
                 outcome = "only its readable certificates are trusted"
             self._report(key, defect, outcome)

@@ -29,7 +29,8 @@ _NO_PATH = frozenset({2, 7, 9, 10, 18, 19, 20, 21})
 HANDOVER_S = 60
 _LEAF_END = b"-----END CERTIFICATE-----\n"
 _REMEDY = "use the full chain that the CA has issued, such as fullchain.pem"
-_REMEDY_OR_ROOT = f"{_REMEDY}. If that issuer is a root, append it to the file"
+# A public CA must name one of these in each leaf (Baseline Requirements §7.1.6.1).
+_PUBLIC_POLICIES = frozenset({"2.23.140.1.1", "2.23.140.1.2.1", "2.23.140.1.2.2", "2.23.140.1.2.3"})
 
 
 class RenewalCheck:
@@ -82,7 +83,8 @@ class RenewalCheck:
             is_complete = is_signed or _is_from_root(new_leaf, old_issuers)
             if is_sibling and not is_complete and not self._has_path(new):
                 name = new_leaf.issuer.rfc4514_string()
-                return TlsError(f"lacks the intermediate certificate {name!r}", _REMEDY_OR_ROOT)
+                remedy = f"{_REMEDY}. If that issuer is a root, append it to the file"
+                return TlsError(f"lacks the intermediate certificate {name!r}", remedy)
         return None
 
     def lost_purpose(
@@ -159,11 +161,21 @@ class RenewalCheck:
 
 
 def missing_issuer(material: CertifiedKey) -> TlsError | None:
-    """Return an error unless a chain contains the certificate that has signed its leaf."""
+    """Return an error if a leaf from a public CA comes without the certificate that has signed it.
+
+    Public roots sign no leaves, so an intermediate is then missing. A private root may well do so.
+    """
     chain = [member.certificate for member in parse_chain(material.certificate)]
-    if any(_has_signed(one, chain[0]) for one in chain):
+    if not _is_public(chain[0]) or any(_has_signed(one, chain[0]) for one in chain):
         return None
-    return TlsError("lacks the certificate of its issuer", _REMEDY_OR_ROOT)
+    return TlsError("lacks the certificate of its issuer", _REMEDY)
+
+
+def _is_public(leaf: x509.Certificate) -> bool:
+    with suppress(x509.ExtensionNotFound, *MALFORMED):
+        policies = leaf.extensions.get_extension_for_class(x509.CertificatePolicies).value
+        return any(one.policy_identifier.dotted_string in _PUBLIC_POLICIES for one in policies)
+    return False
 
 
 def _has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:

@@ -11,8 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gslb.balancer.routing.rewrite import own_response_edits
-from gslb.balancer.routing.route_fields import route_edit
+from gslb.balancer.routing.route_fields import edits_without_tls, route_edit
 from gslb.common.keepalive import enable_keepalive
 from gslb.common.request_logs.request_log import RequestLog
 from gslb.errors import TlsError
@@ -186,7 +185,7 @@ class Listeners:
                 balancer = plan.balancer or plan.forwarding.balancer
                 redirect.parser = request_parser(balancer.buffers.head_bytes)
                 redirect.region = balancer.region
-                edits = own_response_edits(balancer.response_fields)
+                edits = edits_without_tls(balancer.response_fields)
                 redirect.edit_response = edits.apply_to_message if edits is not None else None
                 redirect.edit_for_route = route_edit(plan)
 

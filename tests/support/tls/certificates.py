@@ -92,10 +92,12 @@ class Authority:
         common_name: str = "",
         age_days: float | None = None,
         usages: Sequence[x509.ObjectIdentifier] = (),
+        public: bool = False,
     ) -> Issued:
         """A certificate for DNS names and IP addresses. With negative `days` it has expired.
 
         Without `age_days`, about half of its lifetime is over. `usages` is its extended key usage.
+        With `public`, it names the policy for domain validation, as those of public CAs do.
         """
         key = (
             ec.generate_private_key(ec.SECP256R1())
@@ -109,6 +111,7 @@ class Authority:
             days=days,
             age_days=age_days,
             usages=usages,
+            policies=["2.23.140.1.2.1"] * public,
         )
         self._made += 1
         issued = Issued(self._folder / f"{self._made}.pem", self._folder / f"{self._made}.key")
@@ -127,6 +130,7 @@ class Authority:
         authority: bool = False,
         age_days=None,
         usages=(),
+        policies=(),
     ) -> x509.Certificate:
         now = datetime.fromtimestamp(time.time(), UTC)  # `datetime.now` ignores a simulated clock
         builder = (
@@ -160,6 +164,9 @@ class Authority:
             builder = builder.add_extension(usage, critical=True)
         if usages:
             builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+        if policies:
+            named = [x509.PolicyInformation(x509.ObjectIdentifier(one), None) for one in policies]
+            builder = builder.add_extension(x509.CertificatePolicies(named), critical=False)
         if names:
             others = x509.SubjectAlternativeName([_general(name) for name in names])
             builder = builder.add_extension(others, critical=False)

@@ -40,9 +40,9 @@ class Node:
         self.watcher = CertificateWatcher("edge-1", self.plans, (), (), inherited)
         self.watcher.configure(self.plan)
 
-    def install(self, issuers, authority=None, days=90):
+    def install(self, issuers, authority=None, days=90, public=False):
         """Write a new certificate and its key, and return the leaf."""
-        issued = (authority or self.issuer).issue(HOST, days=days)
+        issued = (authority or self.issuer).issue(HOST, days=days, public=public)
         leaf = issued.certificate.read_bytes()
         issued.certificate.write_bytes(leaf + issuers)
         issued.certificate.replace(self.pair.certificate)
@@ -147,7 +147,7 @@ def test_a_move_to_an_unknown_ca_is_used_and_only_logged_if_the_old_one_was_know
 ):
     node = Node(new_node, tmp_path, knows_root=knows_root)
     other = Authority(tmp_path / "new", name, organization=organization)
-    leaf = node.install(pem(other), other)
+    leaf = node.install(b"", other)
     for _ in range(2):
         assert node.check() == ""
         assert node.serves(leaf)
@@ -155,18 +155,18 @@ def test_a_move_to_an_unknown_ca_is_used_and_only_logged_if_the_old_one_was_know
 
 
 @pytest.mark.parametrize("remedy", ["full chain", "probe.ca"])
-def test_a_move_to_another_ca_without_its_intermediate_is_reported_until_it_is_mended(
+def test_a_move_to_a_public_ca_without_its_intermediate_is_reported_until_it_is_mended(
     wait, node, remedy
 ):
     other = Authority(node.folder / "new", "other", node.root, "Other")
     for _ in range(2):  # the next renewal has the same mistake
-        leaf = node.install(b"", other)
+        leaf = node.install(b"", other, public=True)
         for _ in range(2):
             assert "lacks the certificate of its issuer" in node.check()
             assert node.serves(leaf)
 
     if remedy == "full chain":
-        node.install(pem(other), other)
+        node.install(pem(other), other, public=True)
     else:
         node.root.file.write_bytes(pem(node.root, other))
     assert node.check() == ""
