@@ -7,12 +7,14 @@ import pytest
 from gslb.tools.demo.clients import get
 from tests.support.clusters.sandbox import ROOT, running, until
 from tests.support.config.config_file import parse
+from tests.support.repo.features import example
 from tests.support.services.otlp_collector import otlp_collector
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 PAGE = (ROOT / "docs/howto/tracing.md").read_text()
 SETTING = parse(PAGE.split("```yaml\n")[1].split("```")[0])["tracing"]
+EXAMPLE = parse(example("Tracing"))["tracing"]
 SERVICE = "www.example.com"
 
 
@@ -23,7 +25,7 @@ def test_an_operator_follows_a_request_from_the_access_log_to_its_trace(small):
     main.update("edge/frontdoor", mode="proxy")
     main.update(f"services/{SERVICE}", regions=["eu-west"])
     with otlp_collector() as collector:
-        main.add("tracing", SETTING | {"endpoint": collector.endpoint, "sample": "100%"})
+        main.add("tracing", SETTING | EXAMPLE | {"endpoint": collector.endpoint, "sample": "100%"})
         with running(small.cluster(), "edge-1", "eu-west", "eu-west-backends"):
             until(lambda: get(f"{small.front}/", host=SERVICE).status == 200, 30, "a response")
             assert get(f"{small.front}/?token=secret", host=SERVICE).status == 200
