@@ -45,8 +45,11 @@ def has_fields(found):
     return "x-site" in found, found.get("access-control-allow-origin") == APP
 
 
-async def test_the_redirects_of_a_front_door_have_the_fields_of_the_route(cluster):
-    await cluster.run(service=SERVICE, door={"mode": "redirect"})
+@pytest.mark.parametrize(
+    "top", [{}, {"tracing": {"endpoint": "http://127.0.0.1:4318"}}], ids=["untraced", "traced"]
+)
+async def test_the_redirects_of_a_front_door_have_the_fields_of_the_route(cluster, top):
+    await cluster.run(service=SERVICE, door={"mode": "redirect"}, top=top)
     status, found = await ask(cluster, host="shop.example.com")
     assert (status, found["x-site"], found["cache-control"]) == (
         302,
