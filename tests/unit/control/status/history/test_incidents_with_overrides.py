@@ -76,6 +76,27 @@ def test_a_ticket_of_a_week_joins_no_outages():
     assert len(times([problem("region_degraded", "ticket", 100), *outages])) == 3
 
 
+def test_a_page_that_lasts_for_days_joins_no_outages():
+    outages = [(day * DAY_S, day * DAY_S + 60) for day in (2, 5)]
+    losses = [problem("region_down", "page", *one) for one in outages]
+    assert times([problem("error_rate", "page", 100), *losses]) == [(100, None), *outages]
+
+
+@pytest.mark.parametrize(
+    ("level", "from_s", "to_s", "expected"),
+    [
+        ("ticket", 165, None, [(100, 160), (165, None)]),
+        ("ticket", 95, None, [(95, None), (100, 160)]),
+        ("ticket", 165, 200, [(100, 200)]),
+        ("page", 165, None, [(100, None)]),
+        ("page", 95, 900, [(95, 900)]),
+    ],
+)
+def test_a_lasting_ticket_does_not_prolong_an_outage(level, from_s, to_s, expected):
+    problems = problem("region_down", "page", 100, 160), problem("latency", level, from_s, to_s)
+    assert times(sorted(problems, key=lambda one: one.from_unix_s)) == expected
+
+
 def test_the_summary_names_the_overrides_and_the_return_of_the_fault():
     problems = *UNTIL_THE_DRAIN, problem("error_rate", "page", 208, 240)
     overrides = [
