@@ -23,6 +23,7 @@ from gslb.cli.terminal import Output, escape
 from gslb.common.json_documents import from_json, json_fields
 from gslb.common.text import some_names
 from gslb.control.overrides.models import (
+    ACCEPTED_FIELD,
     DrainCost,
     DrainReport,
     DrainStatus,
@@ -293,8 +294,11 @@ def _send(
     responses = Responses[OverrideList]()
     unaware = []
     for name, url in urls.items():
+        fields = {ACCEPTED_FIELD: "yes"} if responses.received else None
         try:
-            document = client.request_json(url, "/overrides", method="POST", body=body)
+            document = client.request_json(
+                url, "/overrides", method="POST", body=body, fields=fields
+            )
         except (client.NodeUnreachable, client.InvalidResponse) as error:
             responses.add_failure(name, error, url)
         except client.NodeRefused as error:

@@ -5,12 +5,20 @@ import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 
+from aiohttp import web
+
 from gslb.admin.handlers import Operations
 from gslb.config.compile.plan import safety_rules
 from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.holds import is_replaced, stopped_by
-from gslb.control.overrides.models import Effect, OverrideList, OverrideRequest, RegionRisks
+from gslb.control.overrides.models import (
+    ACCEPTED_FIELD,
+    Effect,
+    OverrideList,
+    OverrideRequest,
+    RegionRisks,
+)
 from gslb.control.overrides.preview_responses import OverridePreview
 from gslb.control.overrides.previews import OverridePreviews
 from gslb.control.overrides.request_evidence import RequestEvidence
@@ -108,8 +116,9 @@ class OverrideApi(Component):
         warnings = [*await self._earlier_failures(request), *self._expiry_effects(request)]
         return in_words(preview, request, warnings)
 
-    async def _change(self, body: OverrideRequest) -> OverrideList:
-        await self._wait_for_reports(body)
+    async def _change(self, body: OverrideRequest, request: web.Request) -> OverrideList:
+        if ACCEPTED_FIELD not in request.headers:
+            await self._wait_for_reports(body)
         # The states of servers matter only while another region fails. At other times, and for the
         # servers of the failing region, a change must not wait for them.
         region = OverrideTarget.parse(body.target).region
@@ -138,16 +147,8 @@ class OverrideApi(Component):
         if self._violation(request, servers, self._leaders()):
             return
         all_failing = dict.fromkeys(others, self._plans.plan.services.keys())
-
-        def relies_on_them() -> bool:
-            return bool(self._violation(request, servers, {}, all_failing))
-
-        if relies_on_them():
-            # A command goes to each node in turn. The later ones soon hear of it from the first.
-            active = self._control.active()
-            await self._evidence.wait_for_reports(
-                others, unless=lambda: self._control.active() != active and not relies_on_them()
-            )
+        if self._violation(request, servers, {}, all_failing):
+            await self._evidence.wait_for_reports(others)
 
     async def _earlier_failures(self, request: OverrideRequest) -> list[Effect]:
         """Say what was failing when the override was set that a request ends."""

@@ -29,6 +29,9 @@ from gslb.health.overrides import (
 from gslb.model.keys import StrictModel, doc
 from gslb.model.units import Duration, DurationRange
 
+# A command goes to each node in turn. With this header field, another has accepted its override, so it is
+# too late to wait for newer reports. Older nodes ignore a field, but would refuse a key in the body.
+ACCEPTED_FIELD = "X-Gslb-Accepted"
 WAITS_MAX = 64  # the commands that may wait for servers at the same time
 WaitId = Annotated[str, StringConstraints(strict=True, max_length=16, pattern=r"^[0-9a-f]{16}$")]
 

@@ -31,10 +31,10 @@ class RequestEvidence:
         self._what_if = what_if
         self._hidden_problems = hidden_problems
 
-    async def wait_for_reports(self, regions: Collection[str], unless: Callable[[], bool]) -> None:
+    async def wait_for_reports(self, regions: Collection[str]) -> None:
         """Wait until the regions have reported on the requests up to now, or have fallen silent."""
         began_at = time.monotonic()
-        while time.monotonic() < began_at + WAIT_MAX_S and not unless():
+        while time.monotonic() < began_at + WAIT_MAX_S:
             times = self._what_if.reported_at()
             if all(times[name] >= began_at + REPORT_LAG_S for name in regions if name in times):
                 return

@@ -5,6 +5,7 @@ from functools import partial
 
 import pytest
 
+from gslb.control.overrides.models import ACCEPTED_FIELD
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.helpers import start
 from tests.simulation.processes import clock
@@ -57,6 +58,17 @@ def test_the_last_good_region_is_not_drained_right_after_the_errors_have_begun(c
     began_s = clock.elapsed_s
     cluster.output("drain", "dublin", "--break-glass")
     assert clock.elapsed_s - began_s < 1
+
+
+def test_a_node_does_not_wait_for_reports_once_another_has_accepted_the_drain(cluster):
+    start_crowds(cluster, Crowd("virginia", 2, from_s=0, networks=20))
+    cluster.wait(12)
+    for fields, waits in ({ACCEPTED_FIELD: "yes"}, False), ({}, True):
+        began_s = clock.elapsed_s
+        drain = {"target": "dublin", "action": "drain"}
+        cluster.api("/overrides", method="POST", body=drain, fields=fields)
+        assert (clock.elapsed_s - began_s > 2) is waits
+        cluster.output("undrain", "dublin")
 
 
 @pytest.mark.long

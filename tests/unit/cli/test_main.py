@@ -330,6 +330,23 @@ def test_an_override_that_a_node_refuses_after_another_accepted_it_is_reported_a
         assert "run this command on the hosts" not in done.output
 
 
+def test_a_drain_tells_the_later_nodes_that_one_has_accepted_it(run, monkeypatch):
+    told = []
+
+    def ask(url, path, *, method="GET", fields=None, **_):
+        if method == "POST":
+            told.append(bool(fields))
+            if url.endswith(":9470"):
+                raise client.NodeRefused("unknown here", 404, {})
+        return {"lost_logins": [], "overrides": [], "node": "edge-1", "store": []}
+
+    monkeypatch.setattr(client, "request_json", ask)
+    urls = {f"node-{index}": f"http://127.0.0.1:947{index}" for index in range(3)}
+    monkeypatch.setattr("gslb.cli.overrides.node_urls", lambda *_, **__: urls)
+    assert run(cli, ["drain", "west"]).exit_code == 0
+    assert told == [False, False, True]
+
+
 @pytest.mark.parametrize(
     ("takes_s", "code", "said"), [(170, 0, "all workers are ready"), (190, 2, "not done within")]
 )
