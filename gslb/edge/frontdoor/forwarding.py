@@ -289,6 +289,8 @@ class ForwardingRules(Rules):
         own_steps = dict.fromkeys(
             map(Forwarding.pool_of, forwarding.service_routes), (self._add_route_fields,)
         )
+        if own_steps:  # a service that is only redirected has no route here
+            self._no_route.own_response_steps = (self._add_route_fields,)
         self._routes = {
             route.pool: CompiledRoute(
                 route,

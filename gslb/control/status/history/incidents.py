@@ -103,10 +103,21 @@ class _Course:
         is_same_subject = later.worst.component == self.worst.component
         if not (is_same_subject or self._is_about_requests or later._is_about_requests):
             return False  # they may well be two faults, such as in different pools
+        if self._outlasts_loss(later) or later._outlasts_loss(self):
+            return False
         at_s = later.from_s
         if self.absence and -BEFORE_S <= at_s - self.absence.to_s <= AFTER_S:
             return True
         return any(start - BEFORE_S <= at_s <= end + GAP_MAX_S for start, end in self._acute[::-1])
+
+    def _outlasts_loss(self, loss: _Course) -> bool:
+        """Return whether it goes on long after a region is back, and is older or only a ticket.
+
+        As one incident, they would say for days that the region is down.
+        """
+        if loss.worst.rule != "region_down" or self.to_s <= loss.to_s + AFTER_S:
+            return False
+        return self.from_s < loss.from_s - AFTER_S or not (self._pages or self.traits.moves_clients)
 
     def continue_with(self, later: _Course) -> None:
         if self.absence and later.from_s > self.to_s + GAP_MAX_S:
