@@ -170,8 +170,8 @@ class RequestSample(NamedTuple):
         unanswered: The `counts.unanswered`, in the form of `overdue`. See unanswered.py.
         served_slowly: Like `slow_answers`, for the slow requests that were answered without
             waiting in our queue. The time of their upload counts, too.
-        own: For BY_NODE, what no other group has: gslb's own responses, and the failures that say
-            nothing about a pool.
+        own: For BY_NODE, what the availability report adds to the other groups: gslb's own responses,
+            and the failures that say nothing about a pool. What another node counts is subtracted.
     """
 
     group: RequestGroup

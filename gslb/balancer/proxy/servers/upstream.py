@@ -861,10 +861,10 @@ class Upstream(SocketReader, asyncio.Protocol):
     def _forward_head(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
         """Forward a final head, unless the request is retried or the head is intercepted."""
         if head.status > 400:
-            if head.status == MISDIRECTED and request.passes_on_region_error():
-                head = parse_response(restored_error(data, head.end)) or head
             # A server can answer 421, too. Only that of a region proves the request to be unsent.
             is_final = head.status == MISDIRECTED and not is_own_error(head.data, head.end)
+            if head.status == MISDIRECTED and not is_final and request.passes_on_region_error():
+                head = parse_response(restored_error(data, head.end)) or head
             if not is_final and request.retries_status(head.status):
                 return
 
