@@ -128,7 +128,8 @@ def _lines(report: AvailabilityReport) -> Iterator[str]:
         yield "No requests are known, so the availability is unknown."
     else:
         yield (
-            f"{availability(total.estimated_availability)} available. Of "
+            f"{availability(total.estimated_availability)} available"
+            f"{', as far as there is data' if total.no_data_s else ''}. Of "
             f"{counted(total.requests, 'measured request')}, {total.failed:,} failed, and an "
             f"estimated {total.estimated_missing:,} more never arrived."
         )
@@ -210,8 +211,8 @@ def _events(report: AvailabilityReport) -> Iterator[str]:
     ]
     yield from _section("Incidents", unknown + (incidents or ["none"]))
     outages = [
-        f"{_span(one.from_unix_s, one.to_unix_s)}  {one.region}: an estimated "
-        f"{counted(one.estimated_missing, 'request')} never arrived"
+        f"{_span(one.from_unix_s, one.to_unix_s)}  {one.region}: "
+        + _missing(one.estimated_missing if one.is_complete else None)
         for one in report.outages
     ]
     if outages:
@@ -236,7 +237,13 @@ def _events(report: AvailabilityReport) -> Iterator[str]:
 def _cost(incident: ReportedIncident) -> str:
     if incident.failed is None:
         return "its cost is unknown"
-    return f"{incident.failed:,} failed, an estimated {incident.estimated_missing:,} never arrived"
+    return f"{incident.failed:,} failed, {_missing(incident.estimated_missing)}"
+
+
+def _missing(requests: int | None) -> str:
+    if requests is None:
+        return "an unknown number of requests never arrived"
+    return f"an estimated {counted(requests, 'request')} never arrived"
 
 
 def _section(title: str, lines: Sequence[str]) -> list[str]:

@@ -24,7 +24,12 @@ const DURATION = [
   "number",
 ];
 const FAILED = ["Failed", (row) => count(row.failed), DETAIL];
-const MISSING = ["Never arrived (estimated)", (row) => count(row.estimated_missing), DETAIL];
+const MISSING = [
+  "Never arrived (estimated)",
+  ({ estimated_missing, is_complete = estimated_missing !== null }) =>
+    is_complete ? count(estimated_missing) : "unknown",
+  DETAIL,
+];
 
 function figureColumns(rows) {
   const ifAny = (key, title, format = count) =>
@@ -60,7 +65,8 @@ function summary({ total, notes }) {
     total.estimated_availability === null
       ? "No requests are known, so the availability is unknown."
       : [
-          h("b", {}, `${availability(total.estimated_availability)} available.`),
+          h("b", {}, `${availability(total.estimated_availability)} available`),
+          total.no_data_s ? ", as far as there is data." : ".",
           ` Of ${counted(total.requests, "measured request")}, ${count(total.failed)} failed,`,
           ` and an estimated ${count(total.estimated_missing)} more never arrived.`,
         ],

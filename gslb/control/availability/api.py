@@ -6,13 +6,13 @@ from dataclasses import replace
 
 from gslb.admin.handlers import Operations
 from gslb.control.availability.models import AvailabilityReport, ReportQuery
-from gslb.control.availability.sums import DAY_S, HOUR_S, STEP_S, start_of
+from gslb.control.availability.sums import HOUR_S, STEP_S, start_of
 from gslb.control.plans.component import Plans
+from gslb.control.status.history.api import HistoryApi
 from gslb.control.status.history.component import History
 from gslb.control.status.history.drill_verdicts import KIND as DRILL
 from gslb.control.status.history.entries import EventFilter
 from gslb.control.status.history.models import READ_MAX
-from gslb.control.status.history.problem_events import ProblemEvents
 from gslb.errors import ChangeRefused, DatabaseUnavailable, UnknownName
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -26,7 +26,7 @@ lazy from gslb.control.availability.incidents import (
 lazy from gslb.control.availability.outages import DELAY_S
 lazy from gslb.control.availability.report import ServiceTerms, build_report, confirmed
 
-PROBLEM_EVENTS_MAX = 30_000
+EVENTS_MAX = 30_000  # of problems, and of overrides
 
 
 class ReportApi(Component):
@@ -38,13 +38,13 @@ class ReportApi(Component):
         plans: Plans,
         archive: AvailabilityArchive | None,
         history: History,
-        problems: ProblemEvents,
+        history_api: HistoryApi,
     ) -> None:
         self._context = context
         self._plans = plans
         self._archive = archive
         self._history = history
-        self._problems = problems
+        self._history_api = history_api
         self._lock = asyncio.Lock()
 
     def add_routes(self, api: Operations) -> None:
@@ -73,22 +73,17 @@ class ReportApi(Component):
         await archive.save()
         stored = await archive.in_thread(archive.database.read, from_s, to_s)
         services = {
-            name: ServiceTerms(section.regions, section.objective)
+            name: ServiceTerms(section.regions, section.objective, self._ttl_s(name))
             for name, section in self._plans.config.services.items()
         }
         known = {*services, *(name for counts in stored.counts.values() for name in counts)}
         if only is not None and only not in known:
             raise ChangeRefused(str(UnknownName("service", only, services)), 404, "service")
 
-        # The end of a problem may be recorded long after the period.
-        wanted = EventFilter(to_s=to_s + DAY_S, kind="problem")
-        events = await self._history.events(wanted, PROBLEM_EVENTS_MAX)
-        later = await self._history.events(
-            replace(wanted, from_s=wanted.to_s, to_s=math.inf), READ_MAX
-        )
-        unfinished = list(self._problems.unfinished())
+        problems = await self._history_api.all_problems(to_s, limit=EVENTS_MAX)
+        overrides = await self._history_api.all_overrides(to_s, limit=EVENTS_MAX)
         incidents = await asyncio.to_thread(
-            find_incidents, events + later, unfinished, from_s, min(to_s, now_s), now_s
+            find_incidents, problems, overrides, from_s, min(to_s, now_s), now_s
         )
         hours = {start_of(one.from_s, HOUR_S) for one in stored.estimates}
         for incident in incidents:
@@ -98,7 +93,8 @@ class ReportApi(Component):
         drills = await self._history.events(EventFilter(from_s, to_s, kind=DRILL), READ_MAX)
 
         history_from_s = await self._history_start(from_s, now_s)
-        if len(events) == PROBLEM_EVENTS_MAX and events[-1].at > from_s:
+        events = await self._history.events(EventFilter(from_s, to_s, kind="problem"), EVENTS_MAX)
+        if len(events) == EVENTS_MAX:
             history_from_s = events[-1].at
         notes = self._notes(archive)
 
@@ -125,6 +121,10 @@ class ReportApi(Component):
             else:
                 from_s = middle_s
         return now_s
+
+    def _ttl_s(self, name: str) -> float:
+        service = self._plans.plan.services.get(name)
+        return service.ttl_max_s if service else 0.0
 
     def _notes(self, archive: AvailabilityArchive) -> list[str]:
         config = self._plans.config

@@ -55,6 +55,7 @@ class AvailabilityArchive(Component):
         self._thread = SerialExecutor("availability")
         self._services: Mapping[str, Collection[str]] = {}  # by region
         self._unsaved: dict[tuple[str, float], NodeSums] = {}
+        own.on_advance = partial(outages.count, context.node)
         members.watch(self._receive, CURRENT_SUMS, EARLIER_SUMS)
 
     def configure(self, plan: Plan) -> None:
@@ -82,9 +83,9 @@ class AvailabilityArchive(Component):
         for sums in (*member.get(EARLIER_SUMS), member.get(CURRENT_SUMS)):
             if sums is None or not sums.is_valid or sums.until_s > now_s + MINUTE_S:
                 continue
-            self._keep(member.node, sums)
-            if member.region:
-                self._outages.count(member.node, sums)
+            whole = sums.with_times_of(self._outages.latest.get(member.node))
+            self._keep(member.node, whole)
+            self._outages.count(member.node, whole)
 
     def _keep(self, node: str, sums: HourSums) -> None:
         self._unsaved[node, sums.since_s] = NodeSums(node, sums)

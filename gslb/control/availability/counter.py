@@ -1,13 +1,15 @@
 """Adds up what the clients of this node get, by service and hour, and shares the sums with the edges.
 
 A request counts in the region at which it has arrived from its client or from a front door. If that
-region forwards it, it counts the other region's response, and the other region counts nothing.
+region forwards it, it counts the other region's response, and the other region counts nothing. A
+front door counts only the failures that no region does: its own errors, and what all have handed back.
 """
 
 import asyncio
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
+from itertools import zip_longest
 
 from gslb.balancer.routing.pool_services import PoolServices, internal_pools
 from gslb.common.json_documents import json_fields
@@ -49,18 +51,24 @@ class HourCounter:
     Attributes:
         current: The record of this hour, as of the last `advance`.
         earlier: The last finished ones, oldest first.
+        on_advance: Gets each new version of `current`.
     """
 
-    def __init__(self, unix_s: float, earlier: tuple[HourSums, ...] = ()) -> None:
+    def __init__(
+        self, unix_s: float, earlier: tuple[HourSums, ...] = (), *, is_edge: bool = False
+    ) -> None:
+        self._is_edge = is_edge
         self.earlier = earlier
         self.current = _empty(unix_s)
+        self.on_advance: Callable[[HourSums], None] = lambda _: None
         self._added = defaultdict[str, list[int]](lambda: [0] * COLUMNS)
 
     def add(self, service: str, sample: RequestSample) -> None:
         if sample.group.served is Served.BY_NODE and service and any(sample.own):
             self._added[service][REQUESTS] += sample.own.requests
             self._added[service][FAILED] += sample.own.failed
-        if sample.group.served not in _OF_OWN_CLIENTS:
+            self._added[service][SLOW] += sample.own.slow
+        if self._is_edge or sample.group.served not in _OF_OWN_CLIENTS:
             return
         counts = self._added[service or OTHER]
         counts[REQUESTS] += sample.counts.requests
@@ -88,10 +96,11 @@ class HourCounter:
         requests, failed = list(old.requests), list(old.failed)
         minute = int(old.until_s - old.hour_s) // MINUTE_S
         for service, counts in self._added.items():
-            requests[minute] += counts[REQUESTS]
-            failed[minute] += counts[FAILED]
-            for column, count in enumerate(services.get(service, ())):
-                counts[column] += count
+            # A slow request that is handed back may have been counted in an earlier minute or hour.
+            requests[minute] = max(0, requests[minute] + counts[REQUESTS])
+            failed[minute] = max(0, failed[minute] + counts[FAILED])
+            totals = zip_longest(counts, services.get(service, ()), fillvalue=0)
+            counts[:] = [max(0, new + old) for new, old in totals]
             while counts and not counts[-1]:
                 counts.pop()
             services[service] = tuple(counts)
@@ -99,6 +108,7 @@ class HourCounter:
         end_s = old.hour_s + HOUR_S
         until_s = min(unix_s, end_s)
         self.current = HourSums(old.since_s, until_s, services, tuple(requests), tuple(failed))
+        self.on_advance(self.current)
         if until_s == end_s:
             self.finish(end_s)
 
@@ -120,12 +130,11 @@ class RequestSums(Component):
         self._context = context
         self._plans = plans
         saved = EARLIER_SUMS.read(context.directory.load("hour-sums"))
-        self.counter = HourCounter(context.unix_s(), saved)
+        self.counter = HourCounter(context.unix_s(), saved, is_edge=context.role != "region")
         self._internal_pools: Collection[str] = ()
         self._maintenance: Counter[str] | None = None
         self._report: dict[str, object] = {}
-        if context.role == "region":
-            publisher.on(RequestSamples, lambda _, message: self._add(message.samples))
+        publisher.on(RequestSamples, lambda _, message: self._add(message.samples))
 
     def configure(self, plan: Plan) -> None:
         self._internal_pools = internal_pools(plan) if plan.balancer else ()
@@ -161,7 +170,7 @@ class RequestSums(Component):
         if is_last:
             self.counter.finish(unix_s)
         self._report = {
-            CURRENT_SUMS.name: json_fields(self.counter.current),
+            CURRENT_SUMS.name: json_fields(self.counter.current.as_shared()),
             EARLIER_SUMS.name: list(map(json_fields, self.counter.earlier)),
         }
 

@@ -11,7 +11,7 @@ import sqlite3
 from array import array
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import chain, islice
+from itertools import chain, islice, pairwise
 from operator import add
 
 import zstandard
@@ -25,6 +25,7 @@ from gslb.control.availability.sums import (
     HOUR_S,
     MINUTE_S,
     PAGE_RECORDS_MAX,
+    STEP_S,
     Counts,
     Estimate,
     HourSums,
@@ -52,15 +53,28 @@ ON CONFLICT DO UPDATE SET
     until_s = excluded.until_s, names = excluded.names,
     minutes = excluded.minutes, counts = excluded.counts
 """
-_ADD_ESTIMATE = "INSERT OR REPLACE INTO estimates VALUES (?, ?, ?, ?, ?, ?)"
-_COPY_ESTIMATE = "INSERT OR IGNORE INTO estimates VALUES (?, ?, ?, ?, ?, ?)"
+# An edge that has restarted within a minute knows only its later part.
+_ADD_ESTIMATE = """
+INSERT INTO estimates VALUES (?, ?, ?, ?, ?, ?, ?)
+ON CONFLICT DO UPDATE SET
+    from_s = min(from_s, excluded.from_s), to_s = excluded.to_s, assumed = excluded.assumed,
+    missing = CASE WHEN excluded.from_s > from_s THEN missing ELSE excluded.missing END,
+    is_complete = excluded.is_complete AND excluded.from_s <= from_s
+"""
+_COPY_ESTIMATE = """
+INSERT INTO estimates VALUES (?, ?, ?, ?, ?, ?, ?)
+ON CONFLICT DO UPDATE SET
+    from_s = excluded.from_s, to_s = excluded.to_s, assumed = excluded.assumed,
+    missing = excluded.missing, is_complete = 1
+WHERE excluded.is_complete > is_complete
+"""
 _READ_NAMES = "SELECT json FROM names WHERE id = ?"
 _READ_UNTIL = "SELECT until_s FROM hours WHERE hour_s = ? AND node = ? AND since_s = ?"
 _READ_HOURS = "SELECT names, counts FROM hours WHERE hour_s >= ? AND hour_s < ? AND region = ?"
 _READ_INVENTORY = f"""
 SELECT at_s / {DAY_S} * {DAY_S} AS day_s, sum(seconds) FROM (
     SELECT hour_s AS at_s, CAST(until_s - since_s AS INTEGER) AS seconds FROM hours
-    UNION ALL SELECT minute_s, 1 FROM estimates
+    UNION ALL SELECT minute_s, 1 + is_complete FROM estimates
 ) WHERE at_s >= ? AND at_s < ? GROUP BY day_s
 """  # noqa: S608 - only constants
 _DELETE_NAMES = """
@@ -79,13 +93,13 @@ CREATE TABLE hours (
     hour_s INTEGER, node TEXT, since_s REAL, until_s REAL, region TEXT, names INTEGER,
     minutes BLOB, counts BLOB, UNIQUE (hour_s, node, since_s)
 );
-CREATE INDEX periods ON hours (hour_s, region, since_s, until_s);
+CREATE INDEX periods ON hours (hour_s, region, since_s, until_s, node);
 CREATE TABLE days (
     day_s INTEGER, region TEXT, names INTEGER, counts BLOB, UNIQUE (day_s, region)
 );
 CREATE TABLE estimates (
     minute_s INTEGER, region TEXT, from_s REAL, to_s REAL, assumed REAL, missing BLOB,
-    UNIQUE (minute_s, region)
+    is_complete INTEGER, UNIQUE (minute_s, region)
 );
 """
     version = 1
@@ -124,10 +138,9 @@ CREATE TABLE estimates (
                 connection.execute("INSERT OR REPLACE INTO days VALUES (?, ?, NULL, NULL)", day)
             for one in estimates:
                 missing = zstandard.compress(dumps(one.missing).encode())
-                connection.execute(
-                    _COPY_ESTIMATE if is_copy else _ADD_ESTIMATE,
-                    (one.minute_s, one.region, one.from_s, one.to_s, one.assumed, missing),
-                )
+                row = one.minute_s, one.region, one.from_s, one.to_s, one.assumed, missing
+                statement = _COPY_ESTIMATE if is_copy else _ADD_ESTIMATE
+                connection.execute(statement, (*row, one.is_complete))
             self._sum_days(connection)
             self._trim(connection)
 
@@ -159,24 +172,30 @@ CREATE TABLE estimates (
         """Return the sums of a period of whole hours."""
         with self._reading() as connection:
             counted = defaultdict[str, list[Period]](list)
-            for region, since_s, until_s in connection.execute(
-                "SELECT region, since_s, until_s FROM hours WHERE hour_s >= ? AND hour_s < ?"
+            runs = defaultdict[tuple[str, str], list[Period]](list)  # by region and node
+            for region, node, since_s, until_s in connection.execute(
+                "SELECT region, node, since_s, until_s FROM hours WHERE hour_s >= ? AND hour_s < ?"
                 " ORDER BY hour_s, region, since_s",
                 (from_s, to_s),
             ):
                 extend(counted[region], since_s, until_s)
+                extend(runs[region, node], since_s, until_s)
             counts = {
                 region: self._sum(connection, _arrays(connection, region, from_s, to_s))
                 for region in counted
-                if region
             }
             estimates = list(map(self._estimate, _estimate_rows(connection, from_s, to_s)))
-        return Stored(counts, counted, estimates)
+        crashed = defaultdict[str, list[Period]](list)
+        for (region, _), periods in runs.items():
+            for (_, until_s), (again_s, _) in pairwise([*periods, (to_s, to_s)]):
+                if region and until_s % STEP_S == 0:  # a last record ends between two steps
+                    crashed[region].append((until_s, again_s))
+        return Stored(counts, counted, estimates, crashed)
 
     def minutes(self, hours: Iterable[int]) -> dict[tuple[int, str], tuple[int, int]]:
         """Return the requests and the failures in these hours, by minute and region."""
         found: dict[tuple[int, str], tuple[int, int]] = {}
-        statement = "SELECT region, minutes FROM hours WHERE hour_s = ? AND region != ''"
+        statement = "SELECT region, minutes FROM hours WHERE hour_s = ?"
         with self._reading() as connection:
             for hour_s in hours:
                 for region, data in connection.execute(statement, (hour_s,)):
@@ -203,9 +222,10 @@ CREATE TABLE estimates (
                 total[name] = list(map(add, total.get(name, _ZEROS), counts, strict=True))
         return total
 
-    def _estimate(self, row: tuple[str, float, float, bytes, float]) -> Estimate:
-        region, from_s, to_s, missing, assumed = row
-        return Estimate(region, from_s, to_s, json.loads(self._decompress(missing)), assumed)
+    def _estimate(self, row: tuple[str, float, float, bytes, float, int]) -> Estimate:
+        region, from_s, to_s, data, assumed, is_complete = row
+        missing = json.loads(self._decompress(data))
+        return Estimate(region, from_s, to_s, missing, assumed, bool(is_complete))
 
     def _decompress(self, data: bytes) -> bytes:
         try:
@@ -232,7 +252,7 @@ CREATE TABLE estimates (
             )
             rows = chain(hours, _estimate_rows(connection, request.from_s, request.to_s))
             for row in islice(rows, request.skip, request.skip + PAGE_RECORDS_MAX):
-                if len(row) == len(hours.description):
+                if isinstance(row[-1], bytes):  # counts
                     records.append(self._record(connection, row))
                     size += len(records[-1].sums.services)
                 else:
@@ -270,7 +290,7 @@ def _arrays(
 
 def _estimate_rows(connection: sqlite3.Connection, from_s: int, to_s: int) -> sqlite3.Cursor:
     return connection.execute(
-        "SELECT region, from_s, to_s, missing, assumed FROM estimates"
+        "SELECT region, from_s, to_s, missing, assumed, is_complete FROM estimates"
         " WHERE minute_s >= ? AND minute_s < ? ORDER BY minute_s, region",
         (from_s, to_s),
     )

@@ -1,51 +1,52 @@
 """Finds the incidents and the drills of a report in the history, and what each incident has cost."""
 
 import math
+from bisect import bisect
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
+from itertools import groupby
+from operator import itemgetter
 
 from gslb.config.schema.alerts import traits_of
 from gslb.control.availability.models import ReportedDrill, ReportedIncident
 from gslb.control.availability.report import Minutes
-from gslb.control.availability.sums import DAY_S, MINUTE_S, Estimate, start_of
+from gslb.control.availability.sums import MINUTE_S, Estimate, Period, extend, start_of
 from gslb.control.status.history.drill_verdicts import recovery_of
 from gslb.control.status.history.incidents import Incidents
-from gslb.control.status.history.models import EventResponse, Incident, PastProblem
-from gslb.control.status.history.summary import past_problems
+from gslb.control.status.history.models import EventResponse, Incident, PastOverride, PastProblem
 from gslb.model.identifiers import region_of_node
 
 LEAD_S = 30  # requests fail for up to this long before their problem is listed
+RELATED_S = 600  # `Incidents` joins no problems that are further apart
 
 
 def find_incidents(
-    events: Iterable[EventResponse],
-    unfinished: Iterable[PastProblem],
+    all_problems: Iterable[PastProblem],
+    overrides: Sequence[PastOverride],
     from_s: float,
     to_s: float,
     now_s: float,
 ) -> list[Incident]:
-    """Return those that have paged or concerned clients, oldest first. `events` are of problems."""
+    """Return those that have paged or concerned clients, oldest first."""
     problems = [
         problem
-        for problem in past_problems(events, 0.0, math.inf, unfinished)
+        for problem in all_problems
         if problem.level == "page"
         or traits_of(problem.rule).moves_clients
         or traits_of(problem.rule).measures_requests
     ]
-    found: dict[tuple[float, str], Incident] = {}
-    # `Incidents` tells only so many, so each day is told on its own, with the days around it.
-    first_s = max(from_s, min((one.from_unix_s for one in problems), default=to_s))
-    for day_s in range(start_of(first_s, DAY_S), math.ceil(to_s), DAY_S):
-        near = [
-            one
-            for one in problems
-            if one.from_unix_s < day_s + 2 * DAY_S and (one.to_unix_s or now_s) > day_s - DAY_S
-        ]
-        told, _ = Incidents(near, max(from_s, day_s), min(to_s, day_s + DAY_S)).tell([], [], now_s)
-        for incident in told:
-            if incident.from_unix_s >= day_s or day_s <= from_s:
-                found[incident.from_unix_s, incident.text] = incident
-    return [found[key] for key in sorted(found)]
+    # `Incidents` compares all its problems with each other, so it gets those that may be related:
+    # they follow each other closely, or an override lies between them.
+    periods: list[Period] = []
+    spans = ((one.from_unix_s, one.to_unix_s or math.inf) for one in (*problems, *overrides))
+    for begin_s, end_s in sorted(spans):
+        extend(periods, begin_s, end_s + RELATED_S)
+    groups = groupby(problems, lambda one: bisect(periods, one.from_unix_s, key=itemgetter(0)))
+    return [
+        incident
+        for _, group in groups
+        for incident in Incidents(group, from_s, to_s, overrides, limit=None).tell([], [], now_s)[0]
+    ]
 
 
 def minutes_of(incident: Incident, from_s: float, to_s: float) -> range:
@@ -71,6 +72,7 @@ def with_costs(
     for estimate in estimates:
         missing[owners.get(estimate.minute_s)] += sum(estimate.missing.values())
     known = {minute_s for minute_s, _ in minutes} | {one.minute_s for one in estimates}
+    doubtful = {owners.get(one.minute_s) for one in estimates if not one.is_complete}
     has_data = [not known.isdisjoint(minutes_of(one, *period)) for one in incidents]
     return [
         ReportedIncident(
@@ -79,7 +81,9 @@ def with_costs(
             from_unix_s=incident.from_unix_s,
             to_unix_s=incident.to_unix_s,
             failed=failed[index] if has_data[index] else None,
-            estimated_missing=round(missing[index]) if has_data[index] else None,
+            estimated_missing=round(missing[index])
+            if has_data[index] and index not in doubtful
+            else None,
         )
         for index, incident in enumerate(incidents)
     ]

@@ -48,7 +48,7 @@ class Figures:
     """The requests of a service in a region, or a total. Shares are fractions; null is unknown."""
 
     service: Annotated[str | None, doc("null for all; `other` for hosts that name no service")]
-    region: Annotated[str | None, doc("where the requests have arrived; null for all")]
+    region: Annotated[str | None, doc("where they have arrived, or `front doors`; null for all")]
     requests: Annotated[int, doc("measured")]
     failed: Annotated[int, doc("measured: with a 5xx status, cut off, or given up while slow")]
     availability: Annotated[float | None, doc("the share of `requests` that haven't failed")]
@@ -69,7 +69,7 @@ class Figures:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gap:
-    """A period without data. No figure includes it, as available or as unavailable."""
+    """A period without data. Requests may have been lost in it, which no figure includes."""
 
     from_unix_s: float
     to_unix_s: float
@@ -84,6 +84,7 @@ class ReportedOutage:
     from_unix_s: float
     to_unix_s: float
     estimated_missing: int
+    is_complete: Annotated[bool, doc("false if a part has no estimate, and is without data")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,7 +96,7 @@ class ReportedIncident:
     from_unix_s: float
     to_unix_s: Annotated[float | None, doc("null if it hasn't ended")]
     failed: Annotated[int | None, doc("null if there is no data for its time")]
-    estimated_missing: int | None
+    estimated_missing: Annotated[int | None, doc("likewise, or if no estimate was possible")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

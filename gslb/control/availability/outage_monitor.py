@@ -25,6 +25,7 @@ class OutageMonitor(Component):
 
     Attributes:
         unsaved: The estimates by minute and region, until the archive has stored them.
+        latest: The newest record of each node.
     """
 
     def __init__(
@@ -37,8 +38,9 @@ class OutageMonitor(Component):
         self.unsaved: dict[tuple[int, str], Estimate] = {}
         self._outages = Outages()
         self._steering: Mapping[str, Steering] = {}
-        self._latest: dict[str, HourSums] = {}  # by node
+        self.latest: dict[str, HourSums] = {}
         self._probes: dict[str, tuple[bool, float]] = {}  # whether they pass, and since when
+        self._reached: set[str] = set()  # the regions whose probes have passed since the start
         self._answers: Mapping[tuple[str, ...], int] = {}
 
     def configure(self, plan: Plan) -> None:
@@ -59,11 +61,11 @@ class OutageMonitor(Component):
                 self.estimate()
 
     def count(self, node: str, sums: HourSums) -> None:
-        """Take what is new in a record of a region node."""
-        last = self._latest.get(node)
+        """Take what is new in a record of a node. A failure at a front door has arrived, too."""
+        last = self.latest.get(node)
         if sums.until_s <= (last.until_s if last else self._context.unix_s() - KEPT_S):
             return
-        self._latest[node] = sums
+        self.latest[node] = sums
         requests, from_s = sums.requests_by_service(), sums.since_s
         if last is not None and last.since_s == sums.since_s:
             requests, from_s = requests - last.requests_by_service(), last.until_s
@@ -75,7 +77,11 @@ class OutageMonitor(Component):
             self.unsaved[estimate.minute_s, estimate.region] = estimate
         self.unsaved = dict(list(self.unsaved.items())[-UNSAVED_MAX:])
         known = self._members.known
-        self._latest = {node: sums for node, sums in self._latest.items() if node in known}
+        self.latest = {
+            node: sums
+            for node, sums in self.latest.items()
+            if node in known or node == self._context.node
+        }
 
     def _follow_regions(self, now_s: float) -> None:
         """An outage needs the verdict of the cluster, but lasts as long as the probes fail."""
@@ -83,6 +89,11 @@ class OutageMonitor(Component):
         for region in self._outages.lasting.keys() - health.observations.keys():
             self._outages.end(region, now_s)  # it was removed
         previous, self._probes = self._probes, {}
+        self._reached = {
+            region
+            for region, observation in health.observations.items()
+            if observation.ok or region in self._reached
+        }
         for region, observation in health.observations.items():
             passed, since_s = previous.get(region, (None, now_s))
             if passed != observation.ok:
@@ -93,7 +104,8 @@ class OutageMonitor(Component):
             is_down = is_down and region not in health.without_servers
             if is_down and region not in self._outages.lasting:
                 from_s = min(now_s if observation.ok else since_s, self._heard_s(region, now_s))
-                self._outages.begin(region, from_s, now_s, self._hourly_rates(region))
+                hourly = self._hourly_rates(region)
+                self._outages.begin(region, from_s, now_s, hourly, is_new=region in self._reached)
                 self._answers = self._count_answers()
             elif not is_down and region in self._outages.lasting:
                 self._outages.end(region, since_s if observation.ok else now_s)
@@ -107,7 +119,7 @@ class OutageMonitor(Component):
 
     def _hourly_rates(self, region: str) -> Mapping[str, float]:
         rates: dict[str, float] = {}
-        for node, sums in self._latest.items():
+        for node, sums in self.latest.items():
             if region_of_node(node) == region and sums.until_s > self._context.unix_s() - KEPT_S:
                 for name, requests in sums.requests_by_service().items():
                     rate = requests / max(BASELINE_S, sums.until_s - sums.since_s)

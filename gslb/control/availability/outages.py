@@ -12,6 +12,9 @@ Traffic also varies by itself, so a shortfall isn't always the outage's fault. I
 - otherwise for STRAGGLERS_S, and only beyond chance. These are the clients that ignore the TTL.
 
 And it is never more than what the region itself would have got.
+
+An estimate is incomplete if the minute before can't stand for the outage: the edge didn't see it, it
+had no requests, or clearly more arrive in the outage's first minute than in that one.
 """
 
 import math
@@ -28,6 +31,7 @@ KEPT_S = REVISED_S + BASELINE_S + STEP_S
 DELAY_S = 3  # after a step, its sums have arrived
 STRAGGLERS_S = 600
 SIGMAS = 3  # standard deviations
+GROWTH_MAX = 1.2  # of the traffic, before an estimate is incomplete
 
 ByService = Mapping[str, float]
 Rates = dict[str, dict[str, float]]  # requests a second, by region and service
@@ -48,6 +52,7 @@ class _Outage:
     from_s: float
     noticed_s: float
     before: Rates
+    is_complete: bool
     to_s: float = math.inf
     answered_s: dict[str, float] = field(default_factory=dict)
 
@@ -76,17 +81,24 @@ class Outages:
             for service, count in requests.items():
                 counts[service] += share * count
 
-    def begin(self, region: str, from_s: float, now_s: float, hourly: ByService) -> None:
-        """Begin an outage. `hourly` has the region's mean rates, for rarely used services."""
+    def begin(
+        self, region: str, from_s: float, now_s: float, hourly: ByService, *, is_new: bool = True
+    ) -> None:
+        """Begin an outage. `hourly` has the region's mean rates, for rarely used services.
+
+        It `is_new` if this edge has reached the region before. Otherwise its start is unknown.
+        """
         from_s = max(from_s, now_s - REVISED_S + MINUTE_S)
         # If another outage has just disturbed the traffic, it is the same as before that one.
         disturbing = (one for one in self._recent if one.from_s > from_s - 2 * BASELINE_S)
-        before = next((one.before for one in disturbing if region in one.before), None)
-        before = before or self._rates(start_of(from_s, STEP_S) - BASELINE_S)
+        before = next((one.before for one in disturbing if one.before.get(region)), None)
+        before = dict(before or self._rates(start_of(from_s, STEP_S) - BASELINE_S))
         if region in before:
             totals = _totals(before.values())
             before[region] |= {name: rate for name, rate in hourly.items() if not totals.get(name)}
-        self.lasting[region] = _Outage(region, from_s, now_s, before)
+        has_requests = region in before and any(_totals(before.values()).values())
+        before.setdefault(region, {})
+        self.lasting[region] = _Outage(region, from_s, now_s, before, is_new and has_requests)
         self._recent.append(self.lasting[region])
 
     def end(self, region: str, to_s: float) -> None:
@@ -101,6 +113,9 @@ class Outages:
         self._steps = {at: one for at, one in self._steps.items() if abs(now_s - at) <= KEPT_S}
         self._recent = [one for one in self._recent if one.to_s > now_s - KEPT_S]
         until_s = start_of(now_s - DELAY_S, STEP_S)
+        for outage in self._recent:
+            if outage.is_complete and outage.from_s > now_s - REVISED_S:
+                outage.is_complete = not self._has_grown(outage, until_s)
         found: dict[tuple[int, str], Estimate] = {}
         for minute_s in range(start_of(now_s - REVISED_S, MINUTE_S) + MINUTE_S, until_s, MINUTE_S):
             steps = range(minute_s, min(minute_s + MINUTE_S, until_s), STEP_S)
@@ -108,18 +123,25 @@ class Outages:
                 key = minute_s, new.region
                 if (old := found.setdefault(key, new)) is not new:  # the region is flapping
                     missing = dict(_totals((old.missing, new.missing)))
-                    found[key] = replace(new, from_s=old.from_s, missing=missing)
+                    is_complete = old.is_complete and new.is_complete
+                    found[key] = replace(
+                        new, from_s=old.from_s, missing=missing, is_complete=is_complete
+                    )
         return list(found.values())
+
+    def _has_grown(self, outage: _Outage, until_s: int) -> bool:
+        """Whether more requests arrive in the first minute of an outage than the baseline explains."""
+        first_s = start_of(outage.from_s, STEP_S)
+        steps = range(first_s, min(first_s + BASELINE_S, until_s), STEP_S)
+        usual = sum(_totals(outage.before.values()).values()) * len(steps) * STEP_S
+        arrived = _totals(counts for at in steps for counts in self._steps.get(at, {}).values())
+        return sum(arrived.values()) > GROWTH_MAX * usual + SIGMAS * math.sqrt(2 * usual)
 
     def _of_minute(
         self, minute: range, services: Mapping[str, Steering], now_s: float
     ) -> Iterator[Estimate]:
         duration_s = len(minute) * STEP_S
-        outages = [
-            one
-            for one in self._recent
-            if one.seconds_in(minute.start, duration_s) and one.region in one.before
-        ]
+        outages = [one for one in self._recent if one.seconds_in(minute.start, duration_s)]
         steps = [at for at in minute if any(one.seconds_in(at, STEP_S) for one in outages)]
         down = {one.region for one in outages}
 
@@ -151,9 +173,8 @@ class Outages:
                     missing[name] = round(min(limit, share * shortfall), 2)
             from_s = max(outage.from_s, minute.start)
             to_s = min(outage.to_s, minute.start + duration_s)
-            yield Estimate(
-                outage.region, from_s, to_s, missing, self._assumed(outage, minute.start)
-            )
+            assumed = self._assumed(outage, minute.start)
+            yield Estimate(outage.region, from_s, to_s, missing, assumed, outage.is_complete)
 
     def _compare(
         self, outage: _Outage, steps: Sequence[int], now_s: float

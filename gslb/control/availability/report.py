@@ -16,6 +16,7 @@ from gslb.control.availability.sums import (
     MAINTENANCE,
     REQUESTS,
     SLOW,
+    STEP_S,
     TIMED,
     UNANSWERED,
     Estimate,
@@ -25,6 +26,8 @@ from gslb.control.availability.sums import (
 )
 
 GAP_MIN_S = 1.0
+FRONT_DOORS = "front doors"  # stands for the region of the requests that only an edge has counted
+CRASH_S = 2 * STEP_S  # from the last sums of a node that dies, until DNS no longer has its address
 _NOTHING = (0,) * COLUMNS
 Minutes = Mapping[tuple[int, str], tuple[int, int]]  # see `AvailabilityDatabase.minutes`
 
@@ -34,6 +37,7 @@ class ServiceTerms(NamedTuple):
 
     regions: Collection[str]
     objective: float | None = None
+    ttl_s: float = 0.0
 
 
 def confirmed(stored: Stored, minutes: Minutes) -> Stored:
@@ -44,9 +48,13 @@ def confirmed(stored: Stored, minutes: Minutes) -> Stored:
 
     def is_refuted(one: Estimate) -> bool:
         unexpected = minutes.get((one.minute_s, one.region), (0, 0))[0] - one.assumed
-        return unexpected > sum(one.missing.values()) / 2 and any(
-            from_s <= one.from_s and one.to_s <= to_s
-            for from_s, to_s in stored.counted.get(one.region, ())
+        return (
+            one.is_complete
+            and unexpected > sum(one.missing.values()) / 2
+            and any(
+                from_s <= one.from_s and one.to_s <= to_s
+                for from_s, to_s in stored.counted.get(one.region, ())
+            )
         )
 
     return replace(stored, estimates=[one for one in stored.estimates if not is_refuted(one)])
@@ -72,13 +80,15 @@ def build_report(
     for region, by_service in stored.counts.items():
         for name, own in by_service.items():
             if any(own):
-                counts.setdefault(name, {})[region] = own
+                counts.setdefault(name, {})[region or FRONT_DOORS] = own
     if only is not None:
         counts = {only: counts.get(only, {})}
 
     regions = sorted({region for own in counts.values() for region in own})
     outages = _outages((one for one in stored.estimates if one.region in regions), only)
-    gaps = {region: _gaps(stored, outages, region, period) for region in ("", *regions)}
+    ttl_s = max((services[name].ttl_s for name in counts if name in services), default=0.0)
+    gaps = {region: _gaps(stored, region, period, ttl_s) for region in ("", *regions)}
+    gaps[FRONT_DOORS] = []  # they are those of the edges
 
     @cache
     def no_data_s(*names: str) -> int:
@@ -192,6 +202,7 @@ def _outages(estimates: Iterable[Estimate], only: str | None) -> list[ReportedOu
             region=run[0].region,
             from_unix_s=run[0].from_s,
             to_unix_s=run[-1].to_s,
+            is_complete=all(one.is_complete for one in run),
             estimated_missing=round(
                 sum(one.missing.get(only, 0) if only else sum(one.missing.values()) for one in run)
             ),
@@ -200,18 +211,30 @@ def _outages(estimates: Iterable[Estimate], only: str | None) -> list[ReportedOu
     ]
 
 
-def _gaps(
-    stored: Stored, outages: Iterable[ReportedOutage], region: str, period: Period
-) -> list[Period]:
-    """Return when a region's requests were neither counted nor estimated."""
-    estimated = ((one.from_unix_s, one.to_unix_s) for one in outages if one.region == region)
-    done_s, end_s = period
-    gaps = []
-    for from_s, to_s in [*_joined([*stored.counted.get(region, ()), *estimated]), (end_s, end_s)]:
-        if min(from_s, end_s) - done_s >= GAP_MIN_S:
-            gaps.append((done_s, min(from_s, end_s)))
+def _gaps(stored: Stored, region: str, period: Period, ttl_s: float) -> list[Period]:
+    """Return when a region's requests were neither counted nor estimated, or may have been lost.
+
+    If one of its nodes dies, the others go on counting, but clients use its address for the TTL.
+    """
+    estimates = [one for one in stored.estimates if one.region == region]
+    doubtful = [(one.from_s, one.to_s) for one in estimates if not one.is_complete]
+    for from_s, to_s in stored.crashed.get(region, ()):
+        doubtful.append((from_s, min(to_s, from_s + CRASH_S + ttl_s)))
+    unknown = [*_outside(stored.counted.get(region, ()), period), *doubtful]
+    estimated = [(one.from_s, one.to_s) for one in estimates if one.is_complete]
+    gaps = _outside([*_outside(unknown, period), *estimated], period)
+    return [(from_s, to_s) for from_s, to_s in gaps if to_s - from_s >= GAP_MIN_S]
+
+
+def _outside(periods: Iterable[Period], whole: Period) -> list[Period]:
+    """Return the parts of `whole` that are in none of the periods."""
+    done_s, end_s = whole
+    parts = []
+    for from_s, to_s in [*_joined(periods), (end_s, end_s)]:
+        if min(from_s, end_s) > done_s:
+            parts.append((done_s, min(from_s, end_s)))
         done_s = max(done_s, to_s)
-    return gaps
+    return parts
 
 
 def _joined(periods: Iterable[Period]) -> list[Period]:

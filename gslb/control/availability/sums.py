@@ -6,7 +6,7 @@ any number of times, from its node or from another edge, and still counts each r
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated, NamedTuple
 
 from annotated_types import Len, MaxLen
@@ -30,6 +30,8 @@ DAYS_MAX = 400  # that an edge keeps: 13 months have at most 397
 SERVICES_MAX = 10_000  # in one record
 EARLIER_MAX = 3  # finished records that a node keeps offering, for edges that were cut off
 PAGE_RECORDS_MAX = 500
+TIMED_SERVICES_MAX = 20  # a node with more active ones shares their histograms less often
+TIMED_INTERVAL_S = 600
 
 # The columns of a service's counts. Those from TIMED on are a histogram with the bounds SECONDS.
 REQUESTS, FAILED, UNANSWERED, MAINTENANCE, SLOW, TIMED = range(6)
@@ -49,7 +51,7 @@ def start_of(unix_s: float, span_s: int) -> int:
 class HourSums:
     """What the clients of one node have got, in one hour and one run of the node.
 
-    That of an edge has no requests. It only shows that DNS was being answered.
+    That of an edge has only the failures of its front door, and shows that DNS was being answered.
 
     Attributes:
         services: The counts of each service that had requests, without trailing zeros.
@@ -76,6 +78,22 @@ class HourSums:
     def requests_by_service(self) -> Counter[str]:
         return Counter({name: counts[REQUESTS] for name, counts in self.services.items() if counts})
 
+    def as_shared(self) -> HourSums:
+        """Return a current record for the edges. Histograms are three quarters of its bytes."""
+        if len(self.services) <= TIMED_SERVICES_MAX or self.until_s % TIMED_INTERVAL_S == 0:
+            return self
+        return replace(self, services={name: own[:TIMED] for name, own in self.services.items()})
+
+    def with_times_of(self, earlier: HourSums | None) -> HourSums:
+        """Fill in the histograms that `as_shared` has left out, from an earlier version."""
+        if earlier is None or earlier.since_s != self.since_s:
+            return self
+        services = {
+            name: own + earlier.services.get(name, ())[TIMED:] if len(own) == TIMED else own
+            for name, own in self.services.items()
+        }
+        return replace(self, services=services)
+
 
 @dataclass(frozen=True, slots=True)
 class Estimate:
@@ -84,6 +102,8 @@ class Estimate:
     Attributes:
         missing: The requests that have arrived nowhere, by service.
         assumed: How many requests the region itself is taken to have counted in the whole minute.
+        is_complete: False if the traffic before says too little. More may be missing then, so the
+            time counts as without data.
     """
 
     region: Name
@@ -91,6 +111,7 @@ class Estimate:
     to_s: UnixSeconds
     missing: Annotated[Mapping[Name, Quantity], Entries(SERVICES_MAX)]
     assumed: Quantity
+    is_complete: bool = True
 
     @property
     def minute_s(self) -> int:
@@ -112,11 +133,13 @@ class Stored:
         counts: By region.
         counted: By region, the periods in which any of its nodes was counting, in order.
         estimates: Oldest first.
+        crashed: By region, when one of its nodes stopped counting without a last record, and until when.
     """
 
     counts: Mapping[str, Counts]
     counted: Mapping[str, Sequence[Period]]
     estimates: Sequence[Estimate]
+    crashed: Mapping[str, Sequence[Period]]
 
 
 def extend(periods: list[Period], from_s: float, to_s: float) -> None:

@@ -1,5 +1,6 @@
 """`gslb report` agrees with what the clients have counted, and outlives nodes."""
 
+import contextlib
 import csv
 import json
 
@@ -7,7 +8,8 @@ import pytest
 
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.earlier_sums import store_earlier_sums
-from tests.simulation.processes import clock
+from tests.simulation.processes import UNIX_TIME_AT_START_S, clock
+from tests.simulation.programs import HTTP_PORT
 from tests.simulation.trace import NEAREST
 from tests.support.repo.features import example
 
@@ -113,3 +115,82 @@ def test_the_report_lists_drills_and_refuses_mistakes(new_cluster):
     assert "the availability is unknown" in text
     assert "nope" in cluster.gslb("report", "--service", "nope").output
     assert "write it as 2027-01" in cluster.gslb("report", "--month", "2027-13").output
+
+
+def is_without_data(report, region, at_s):
+    unix_s = UNIX_TIME_AT_START_S + at_s
+    return any(
+        gap["from_unix_s"] <= unix_s <= gap["to_unix_s"] and gap["regions"] in ([], [region])
+        for gap in report["gaps"]
+    )
+
+
+def assert_accounts_for_losses(cluster, region="dublin"):
+    """Each lost request must be in the figures, or in a period without data."""
+    report = report_of(cluster)
+    lost = [one for one in cluster.trace.requests if one.result != "200"]
+    with_data = [one for one in lost if not is_without_data(report, region, one.at_s)]
+    told = report["total"]["failed"] + report["total"]["estimated_missing"]
+    print("RESULT", len(lost), len(with_data), report["total"], report["outages"], report["gaps"])
+    assert len(lost) > 5
+    assert told >= 0.8 * len(with_data)
+    return told, len(lost)
+
+
+def test_an_outage_soon_after_the_traffic_began_is_not_reported_as_available(new_cluster):
+    cluster = new_cluster(edge_count=1, servers_per_region=1)
+    start(cluster, 4, 115, pause_s=(0, 75))
+    wait_until(cluster, 89)
+    cluster.kill("dublin")
+    wait_until(cluster, 125)
+    assert_accounts_for_losses(cluster)
+
+
+def test_an_outage_in_which_the_edge_restarts_is_not_reported_as_available(new_cluster):
+    cluster = new_cluster(edge_count=1, servers_per_region=1)
+    start(cluster, 2, 100, ignores_ttl=True, patience_s=2)
+    wait_until(cluster, 45)
+    with cluster.firewall("dublin"):  # so its node goes on counting
+        cluster.wait(20)
+        cluster.kill("edge-1")
+        cluster.start("edge-1")
+        wait_until(cluster, 115)
+        assert_accounts_for_losses(cluster)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "killed"),
+    [
+        pytest.param(1, ("dublin", "redis"), id="a region with Redis"),
+        pytest.param(2, ("dublin-a",), id="one of two nodes"),
+    ],
+)
+def test_the_requests_that_a_crash_loses_are_not_reported_as_available(new_cluster, nodes, killed):
+    cluster = new_cluster(edge_count=1, servers_per_region=1, nodes_per_region=nodes)
+    start(cluster, 4, 70, patience_s=2)
+    wait_until(cluster, 44)
+    with contextlib.ExitStack() as stack:
+        for name in killed:
+            stack.enter_context(cluster.partition(name))
+        cluster.kill(*killed)
+        wait_until(cluster, 85)
+        assert_accounts_for_losses(cluster)
+
+
+def test_the_errors_of_a_front_door_are_measured_and_not_estimated_again(new_cluster):
+    cluster = new_cluster(edge_count=1, servers_per_region=1)
+    door = {"listen": [f"0.0.0.0:{HTTP_PORT}"], "mode": "proxy"}
+    cluster.file("gslb.yaml").set("edge/frontdoor", door)
+    start(cluster, 2, 80, front_door="edge-1")
+    wait_until(cluster, 51)
+    cluster.kill("dublin", "virginia")
+    wait_until(cluster, 80)
+    cluster.start("dublin", "virginia")
+    wait_until(cluster, 95)
+
+    report = report_of(cluster)
+    errors = sum(one.result != "200" for one in cluster.trace.requests)
+    print("RESULT", errors, report["total"], report["outages"])
+    assert errors > 100
+    assert {row["region"]: row["failed"] for row in report["regions"]}["front doors"] == errors
+    assert report["total"]["estimated_missing"] < errors / 10

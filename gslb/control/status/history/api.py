@@ -94,8 +94,8 @@ class HistoryApi(Component):
         self, wanted: EventFilter, listed: EventFilter, events: list[EventResponse]
     ) -> tuple[list[Incident], list[EventResponse]]:
         """Return `Incidents.tell` for a query. `events` are its newest, which `listed` selects."""
-        problems = await self._all_problems(wanted.to_s, wanted.subject)
-        overrides = await self._all_overrides(wanted.to_s) if problems else []
+        problems = await self.all_problems(wanted.to_s, wanted.subject)
+        overrides = await self.all_overrides(wanted.to_s) if problems else []
         incidents = Incidents(problems, wanted.from_s, wanted.to_s, overrides)
         moments = []
         if span := incidents.traffic_period():
@@ -107,24 +107,32 @@ class HistoryApi(Component):
         by_identity = {(one.at, one.node, one.subject, one.text): one for one in events + unlisted}
         return incidents.tell(grouped(by_identity.values()), moments, self._context.unix_s())
 
-    async def _all_problems(self, near_s: float, subject: str | None = None) -> list[PastProblem]:
-        events = await self._events_around(near_s, EventFilter(subject=subject, kind="problem"))
+    async def all_problems(
+        self, near_s: float, subject: str | None = None, limit: int = READ_MAX
+    ) -> list[PastProblem]:
+        """Return the problems of the `limit` events before a time, and of those after it."""
+        events = await self._events_around(
+            near_s, EventFilter(subject=subject, kind="problem"), limit
+        )
         return past_problems(events, 0.0, math.inf, self._problems.unfinished())
 
-    async def _all_overrides(self, near_s: float, subject: str | None = None) -> list[PastOverride]:
-        events = await self._events_around(near_s, EventFilter(subject=subject, kind="override"))
+    async def all_overrides(
+        self, near_s: float, subject: str | None = None, limit: int = READ_MAX
+    ) -> list[PastOverride]:
+        """Return the overrides, likewise."""
+        events = await self._events_around(
+            near_s, EventFilter(subject=subject, kind="override"), limit
+        )
         active = {override.target for override in self._overrides.active(self._context.now_ms())}
         return past_overrides(events, 0.0, math.inf, active)
 
     async def hidden_problems(self, target: str) -> list[PastProblem]:
         """Return `failures_before` the override that keeps clients away from a target now."""
         now_s = self._context.unix_s()
-        overrides = [
-            one for one in await self._all_overrides(now_s, target) if one.target == target
-        ]
+        overrides = [one for one in await self.all_overrides(now_s, target) if one.target == target]
         if not (current := [one for one in absences(overrides) if one.to_s > now_s]):
             return []
-        return failures_before(current[0], await self._all_problems(current[0].from_s))
+        return failures_before(current[0], await self.all_problems(current[0].from_s))
 
     async def _unlisted_events(
         self, periods: list[tuple[float, float]], listed: EventFilter
@@ -149,15 +157,17 @@ class HistoryApi(Component):
         return HistoryResponse(
             **json_fields(await self._get_events(query)),
             traffic=period_traffic(moments, subject if has_own_traffic else None),
-            problems=overlapping(await self._all_problems(to_s, subject), from_s, to_s),
-            overrides=overlapping(await self._all_overrides(to_s, subject), from_s, to_s),
+            problems=overlapping(await self.all_problems(to_s, subject), from_s, to_s),
+            overrides=overlapping(await self.all_overrides(to_s, subject), from_s, to_s),
             external_regions=[name for name in regions if name not in self._plans.config.balancers],
             drills=await last_drills(self._history, regions, to_s),
         )
 
-    async def _events_around(self, at_s: float, wanted: EventFilter) -> list[EventResponse]:
+    async def _events_around(
+        self, at_s: float, wanted: EventFilter, limit: int
+    ) -> list[EventResponse]:
         """Return events before and after a time. With two queries, neither displace the others."""
-        earlier = await self._history.events(replace(wanted, to_s=at_s), READ_MAX)
+        earlier = await self._history.events(replace(wanted, to_s=at_s), limit)
         later = await self._history.events(replace(wanted, from_s=at_s), READ_MAX)
         return earlier + [event for event in later if event.at > at_s]
 

@@ -253,6 +253,7 @@ class Incidents:
         from_s: The start of the range, in Unix time.
         to_s: Its end.
         overrides: Likewise, of all targets. Without them, a drain splits an incident in two.
+        limit: How many problems are told at most, the most serious first; None for all.
     """
 
     def __init__(
@@ -261,6 +262,7 @@ class Incidents:
         from_s: float,
         to_s: float,
         overrides: Sequence[PastOverride] = (),
+        limit: int | None = PROBLEMS_MAX,
     ) -> None:
         self._range = from_s, to_s
         self._overrides = overrides
@@ -268,7 +270,7 @@ class Incidents:
         faults = _joined(_courses(problems), absences(overrides))
         # One that has ended just before the range may still include a problem in it.
         near = [one for one in faults if one.from_s <= to_s and one.to_s >= from_s - AFTER_S]
-        for course in sorted(near, key=_Course.rank, reverse=True)[:PROBLEMS_MAX]:
+        for course in sorted(near, key=_Course.rank, reverse=True)[:limit]:
             if larger := next((one for one in self._courses if one.includes(course)), None):
                 larger.absorb(course)
             else:

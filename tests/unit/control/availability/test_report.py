@@ -19,9 +19,11 @@ from gslb.control.availability.sums import (
     NodeSums,
     PageRequest,
 )
-from gslb.control.status.history.models import EventResponse, Incident
+from gslb.control.status.history.models import EventResponse, Incident, PastOverride
+from gslb.control.status.history.summary import past_problems
 from gslb.errors import GslbError
 from gslb.health.passive.samples import RequestCounts, RequestGroup, RequestSample, Served, Vote
+from tests.unit.control.status.history.spillover_events import problem
 
 WWW = "www.example.com"
 JANUARY_S = 1_798_761_600
@@ -80,6 +82,41 @@ def test_a_record_ends_with_its_hour_and_with_a_jump_of_the_clock():
     assert periods == [(JANUARY_S + a, JANUARY_S + b) for a, b in ((-20, 0), (0, 10), (1000, 1010))]
 
 
+def test_a_node_with_many_services_shares_their_latencies_only_every_ten_minutes():
+    def sums(until_s, requests):
+        services = {f"s{n}.example.com": (requests, 0, 0, 0, 0, requests) for n in range(21)}
+        return replace(record("a/1", 0, until_s).sums, services=services)
+
+    assert sums(600, 5).as_shared() == sums(600, 5)
+    brief = sums(610, 7).as_shared()
+    assert set(brief.services.values()) == {(7, 0, 0, 0, 0)}
+    assert set(brief.with_times_of(sums(600, 5)).services.values()) == {(7, 0, 0, 0, 0, 5)}
+
+
+def gaps_of(report):
+    return [(gap.from_unix_s - JANUARY_S, gap.to_unix_s - JANUARY_S) for gap in report.gaps]
+
+
+@pytest.mark.parametrize(("until_s", "gaps"), [(600, [(600, 620)]), (604.2, [])])
+def test_the_crash_of_one_of_two_nodes_is_without_data_unlike_its_stop(database, until_s, gaps):
+    records = [record(node, 0, HOUR_S, 1) for node in ("a/1", "edge-1")]
+    database.add([*records, record("a/2", 0, until_s, 1)], [], {})
+    assert gaps_of(report_of(database)) == gaps
+
+
+def test_a_restarted_edge_keeps_its_estimate_and_gets_the_rest_from_another(database):
+    def add(from_s, to_s, missing, *, is_complete=True, is_copy=False):
+        one = Estimate("a", JANUARY_S + from_s, JANUARY_S + to_s, {WWW: missing}, 0, is_complete)
+        database.add([], [one], {}, is_copy=is_copy)
+        report = report_of(database)
+        return report.total.estimated_missing, gaps_of(report)
+
+    database.add([record(node, 0, HOUR_S) for node in ("a/1", "edge-1")], [], {})
+    assert add(0, 30, 300) == (300, [])
+    assert add(35, 60, 0, is_complete=False) == (300, [(0, 60)])
+    assert add(0, 60, 600, is_copy=True) == (600, [])
+
+
 def test_a_record_counts_once_in_whatever_order_its_versions_arrive(database):
     for until_s, requests in ((10, 5), (30, 9), (20, 7), (30, 9)):
         database.add([record("a/1", 0, until_s, requests)], [], {})
@@ -113,7 +150,7 @@ def test_pages_carry_all_records_to_another_edge(database, tmp_path, monkeypatch
         other.add(page.sums, page.estimates, {}, is_copy=True)
         request = replace(request, skip=request.skip + len(page.sums) + len(page.estimates))
     assert report_of(other) == report_of(database)
-    assert other.inventory(0, request.to_s) == {JANUARY_S: 32}
+    assert other.inventory(0, request.to_s) == {JANUARY_S: 34}
     other.close()
 
 
@@ -157,10 +194,23 @@ def test_an_incident_of_several_days_is_listed_once():
     events = [event(JANUARY_S - 9, "began"), event(JANUARY_S + 4 * DAY_S + 9, "ended")]
     events += [event(JANUARY_S + 6 * DAY_S - 9, "began"), event(JANUARY_S + 9 * DAY_S, "ended")]
     end_s = JANUARY_S + 31 * DAY_S
-    found = find_incidents(events, [], JANUARY_S, end_s, end_s)
+    found = find_incidents(past_problems(events, 0, end_s, []), [], JANUARY_S, end_s, end_s)
     assert [at for one in found for at in (one.from_unix_s, one.to_unix_s)] == [
         e.at for e in events
     ]
+
+
+@pytest.mark.parametrize("undrain_s", [200, 5 * DAY_S])
+def test_a_drain_does_not_split_an_incident_of_the_report(undrain_s):
+    errors = [
+        problem("error_rate", "page", from_s, to_s)
+        for from_s, to_s in ((100, 131), (undrain_s + 8, undrain_s + 40), (9 * DAY_S, 10 * DAY_S))
+    ]
+    drain = PastOverride(
+        target="eu", action="drain", author="", reason="", from_unix_s=120, to_unix_s=undrain_s
+    )
+    found = find_incidents(errors, [drain], 0, 31 * DAY_S, 31 * DAY_S)
+    assert [one.to_unix_s for one in found] == [undrain_s + 40, 10 * DAY_S]
 
 
 @pytest.mark.parametrize(
