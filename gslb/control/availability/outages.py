@@ -14,7 +14,8 @@ Traffic also varies by itself, so a shortfall isn't always the outage's fault. I
 And it is never more than what the region itself would have got.
 
 An estimate is incomplete if the minute before can't stand for the outage: the edge didn't see it, it
-had no requests, or clearly more arrive in the outage's first minute than in that one.
+had no requests, or clearly more arrive in the outage's first minute than in that one. It also is while
+the other regions don't report, since clients may have moved there.
 """
 
 import math
@@ -174,7 +175,10 @@ class Outages:
             from_s = max(outage.from_s, minute.start)
             to_s = min(outage.to_s, minute.start + duration_s)
             assumed = self._assumed(outage, minute.start)
-            yield Estimate(outage.region, from_s, to_s, missing, assumed, outage.is_complete)
+            heard = down.union(*(self._steps.get(at, ()) for at in steps))
+            is_blind = any(rates and region not in heard for region, rates in outage.before.items())
+            is_complete = outage.is_complete and not (is_blind and missing)
+            yield Estimate(outage.region, from_s, to_s, missing, assumed, is_complete)
 
     def _compare(
         self, outage: _Outage, steps: Sequence[int], now_s: float

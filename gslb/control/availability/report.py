@@ -49,7 +49,7 @@ def confirmed(stored: Stored, minutes: Minutes) -> Stored:
     def is_refuted(one: Estimate) -> bool:
         unexpected = minutes.get((one.minute_s, one.region), (0, 0))[0] - one.assumed
         return (
-            one.is_complete
+            (one.is_complete or bool(one.missing))
             and unexpected > sum(one.missing.values()) / 2
             and any(
                 from_s <= one.from_s and one.to_s <= to_s

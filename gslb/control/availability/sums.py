@@ -102,8 +102,7 @@ class Estimate:
     Attributes:
         missing: The requests that have arrived nowhere, by service.
         assumed: How many requests the region itself is taken to have counted in the whole minute.
-        is_complete: False if the traffic before says too little. More may be missing then, so the
-            time counts as without data.
+        is_complete: False if `missing` may be far off. The time then counts as without data.
     """
 
     region: Name

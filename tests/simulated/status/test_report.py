@@ -14,6 +14,7 @@ from tests.simulation.trace import NEAREST
 from tests.support.repo.features import example
 
 PERIOD = "--from", "1h"
+FRONT_DOOR = {"listen": [f"0.0.0.0:{HTTP_PORT}"], "mode": "proxy"}
 
 
 def report_of(cluster, *options, on="edge-1"):
@@ -131,10 +132,8 @@ def assert_accounts_for_losses(cluster, region="dublin"):
     lost = [one for one in cluster.trace.requests if one.result != "200"]
     with_data = [one for one in lost if not is_without_data(report, region, one.at_s)]
     told = report["total"]["failed"] + report["total"]["estimated_missing"]
-    print("RESULT", len(lost), len(with_data), report["total"], report["outages"], report["gaps"])
     assert len(lost) > 5
     assert told >= 0.8 * len(with_data)
-    return told, len(lost)
 
 
 def test_an_outage_soon_after_the_traffic_began_is_not_reported_as_available(new_cluster):
@@ -179,8 +178,10 @@ def test_the_requests_that_a_crash_loses_are_not_reported_as_available(new_clust
 
 def test_the_errors_of_a_front_door_are_measured_and_not_estimated_again(new_cluster):
     cluster = new_cluster(edge_count=1, servers_per_region=1)
-    door = {"listen": [f"0.0.0.0:{HTTP_PORT}"], "mode": "proxy"}
-    cluster.file("gslb.yaml").set("edge/frontdoor", door)
+    cluster.file("gslb.yaml").set("edge/frontdoor", FRONT_DOOR)
+    cluster.file("gslb.yaml").add("secrets", {"cookie": {"env": "COOKIE_KEY"}})
+    for node in cluster.nodes.values():
+        node.environment["COOKIE_KEY"] = "0123456789abcdef" * 4
     start(cluster, 2, 80, front_door="edge-1")
     wait_until(cluster, 51)
     cluster.kill("dublin", "virginia")
@@ -190,7 +191,16 @@ def test_the_errors_of_a_front_door_are_measured_and_not_estimated_again(new_clu
 
     report = report_of(cluster)
     errors = sum(one.result != "200" for one in cluster.trace.requests)
-    print("RESULT", errors, report["total"], report["outages"])
     assert errors > 100
+    assert report["total"]["requests"] == pytest.approx(len(cluster.trace.requests), abs=10)
+    assert report["outages"][0]["is_complete"]
     assert {row["region"]: row["failed"] for row in report["regions"]}["front doors"] == errors
     assert report["total"]["estimated_missing"] < errors / 10
+
+
+def test_the_report_says_that_it_lacks_the_requests_that_a_front_door_can_not_sign(new_cluster):
+    cluster = new_cluster(edge_count=1, servers_per_region=1)
+    cluster.file("gslb.yaml").set("edge/frontdoor", FRONT_DOOR)
+    cluster.start()
+    cluster.wait_ready()
+    assert "Without secrets.cookie" in cluster.output("report", *PERIOD)

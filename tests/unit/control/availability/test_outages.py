@@ -102,3 +102,24 @@ def test_the_idle_start_of_a_new_cluster_does_not_hide_an_outage():
         return during(30, {"b": 30})(at_s)
 
     assert missing(rates_at, {"a": 30}) == {"a": 300}
+
+
+@pytest.mark.parametrize(
+    ("before", "rates", "is_new", "is_complete"),
+    [
+        pytest.param(20, {"b": 30}, True, True, id="steady traffic"),
+        pytest.param(0, {"b": 0}, True, False, id="no requests before"),
+        pytest.param(3, {"b": 30}, True, False, id="the traffic has just begun"),
+        pytest.param(20, {"b": 30}, False, False, id="the edge has started in the outage"),
+        pytest.param(20, {}, True, False, id="Redis is down, too"),
+    ],
+)
+def test_an_estimate_without_a_basis_is_incomplete(before, rates, is_new, is_complete):
+    outages = Outages()
+    for region in ("a", "b"):
+        outages.count(region, START_S - 120, START_S, {WWW: 120 * before})
+    outages.begin("a", START_S, START_S, {}, is_new=is_new)
+    for region, rate in rates.items():
+        outages.count(region, START_S, START_S + 30, {WWW: 30 * rate})
+    [estimate] = outages.estimates({WWW: Steering("ab", ttl_s=10)}, START_S + 35)
+    assert estimate.is_complete is is_complete
