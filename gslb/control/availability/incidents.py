@@ -38,7 +38,8 @@ def find_incidents(
     # `Incidents` compares all its problems with each other, so it gets those that may be related:
     # they follow each other closely, or an override lies between them.
     periods: list[Period] = []
-    spans = ((one.from_unix_s, one.to_unix_s or math.inf) for one in (*problems, *overrides))
+    both: list[PastProblem | PastOverride] = [*problems, *overrides]
+    spans = ((one.from_unix_s, one.to_unix_s or math.inf) for one in both)
     for begin_s, end_s in sorted(spans):
         extend(periods, begin_s, end_s + RELATED_S)
     groups = groupby(problems, lambda one: bisect(periods, one.from_unix_s, key=itemgetter(0)))

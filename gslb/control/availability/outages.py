@@ -98,6 +98,10 @@ class Outages:
             totals = _totals(before.values())
             before[region] |= {name: rate for name, rate in hourly.items() if not totals.get(name)}
         has_requests = region in before and any(_totals(before.values()).values())
+        # Traffic that has begun in the last reported step has filled an unknown part of it.
+        busy = [at for at, step in self._steps.items() if at < from_s and any(step.values())]
+        if len(busy) == 1 and busy[0] > from_s - BASELINE_S / 2:
+            has_requests = False
         before.setdefault(region, {})
         self.lasting[region] = _Outage(region, from_s, now_s, before, is_new and has_requests)
         self._recent.append(self.lasting[region])

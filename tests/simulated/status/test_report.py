@@ -182,7 +182,7 @@ def test_the_errors_of_a_front_door_are_measured_and_not_estimated_again(new_clu
     cluster.file("gslb.yaml").add("secrets", {"cookie": {"env": "COOKIE_KEY"}})
     for node in cluster.nodes.values():
         node.environment["COOKIE_KEY"] = "0123456789abcdef" * 4
-    start(cluster, 2, 80, front_door="edge-1")
+    start(cluster, 2, 90, front_door="edge-1")
     wait_until(cluster, 51)
     cluster.kill("dublin", "virginia")
     wait_until(cluster, 80)

@@ -123,3 +123,11 @@ def test_an_estimate_without_a_basis_is_incomplete(before, rates, is_new, is_com
         outages.count(region, START_S, START_S + 30, {WWW: 30 * rate})
     [estimate] = outages.estimates({WWW: Steering("ab", ttl_s=10)}, START_S + 35)
     assert estimate.is_complete is is_complete
+
+
+def test_one_step_of_traffic_is_no_basis_for_an_estimate():
+    outages = Outages()
+    outages.count("a", START_S - 10, START_S, {WWW: 36})
+    outages.begin("a", START_S + 9, START_S + 9, {})
+    [estimate] = outages.estimates({WWW: Steering("a", ttl_s=10)}, START_S + 25)
+    assert not estimate.is_complete
