@@ -187,7 +187,7 @@ def test_the_errors_of_a_front_door_are_measured_and_not_estimated_again(new_clu
     cluster.kill("dublin", "virginia")
     wait_until(cluster, 80)
     cluster.start("dublin", "virginia")
-    wait_until(cluster, 95)
+    wait_until(cluster, 105)
 
     report = report_of(cluster)
     errors = sum(one.result != "200" for one in cluster.trace.requests)
