@@ -308,10 +308,10 @@ class Components:
         context, plans, members = self._context, self.plans, self.members
         sums = RequestSums(context, plans, self._publisher)
         if context.role == "region":
-            return [sums, ReportApi(context, plans, None, self._history, self._problem_events)]
+            return [sums, ReportApi(context, plans, None, self._history, self._history_api)]
         outages = OutageMonitor(context, plans, members, self.regions.health)
         archive = AvailabilityArchive(context, members, outages, sums.counter)
-        api = ReportApi(context, plans, archive, self._history, self._problem_events)
+        api = ReportApi(context, plans, archive, self._history, self._history_api)
         copying = PageServer(context, members, archive), SumsReplication(context, members, archive)
         return [sums, outages, archive, *copying, api]
 

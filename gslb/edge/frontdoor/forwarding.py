@@ -576,7 +576,9 @@ class ForwardingHandler(RequestHandler):
 
     def passes_on_region_error(self) -> bool:
         """Whether no region is left to try. Unlike ours, its error has the headers of its route."""
-        return not self.request.message or self.next_region() is None
+        if is_last := not self.request.message or self.next_region() is None:
+            self._meter.reached_no_region(self.exchange)
+        return is_last
 
     def _error_page(self, status: int) -> ErrorPage | None:
         """Stand in for the regions that have not answered."""
