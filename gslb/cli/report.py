@@ -34,7 +34,7 @@ FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")  # a spreadsheet would evaluat
 @click.command()
 @click.option("--month", metavar="YYYY-MM", help="The month, in UTC [default: this one].")
 @click.option("--from", "begin", metavar="TIME", help="Instead of a month, the start of a period.")
-@click.option("--to", "end", metavar="TIME", help="Its end [default: now].")
+@click.option("--to", "end", metavar="TIME", help="Its end, which isn't included [default: now].")
 @click.option("--service", metavar="HOST", help="Show only this service.")
 @click.option("--csv", "as_csv", is_flag=True, help="Print the figures as CSV.")
 @node_options
@@ -123,18 +123,19 @@ def _latency(row: Figures, seconds: float | None) -> str:
 
 def _lines(report: AvailabilityReport) -> Iterator[str]:
     total = report.total
-    yield f"From {_time(report.from_unix_s)} to {_time(report.to_unix_s)} UTC:"
+    yield f"{report.cluster}, from {_time(report.from_unix_s)} to {_time(report.to_unix_s)} UTC:"
     if total.estimated_availability is None:
         yield "No requests are known, so the availability is unknown."
     else:
         yield (
             f"{availability(total.estimated_availability)} available"
+            f"{' (estimated)' if total.estimated_missing else ''}"
             f"{', as far as there is data' if total.no_data_s else ''}. Of "
             f"{counted(total.requests, 'measured request')}, {total.failed:,} failed, and an "
             f"estimated {total.estimated_missing:,} more never arrived."
         )
     if total.no_data_s:
-        yield f"For {rough_duration(total.no_data_s)} of this period, data is missing."
+        yield _coverage(report)
     if total.maintenance:
         yield f"Not included: {counted(total.maintenance, 'request')} during maintenance."
     if total.unanswered:
@@ -153,6 +154,12 @@ def _lines(report: AvailabilityReport) -> Iterator[str]:
             yield from _section(title, lines)
     yield from _tables(report)
     yield from _events(report)
+
+
+def _coverage(report: AvailabilityReport) -> str:
+    missing_s = report.total.no_data_s
+    complete = rough_duration(max(0, report.to_unix_s - report.from_unix_s - missing_s))
+    return f"The data is complete for {complete}, and missing for {rough_duration(missing_s)}."
 
 
 def _budget(row: Figures) -> str:

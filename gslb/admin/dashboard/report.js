@@ -60,12 +60,19 @@ function budgetText({ budget_left, no_data_s }) {
   return h("b.missed", {}, `missed, ${count(100 * (1 - budget_left))} % spent${limit}`);
 }
 
-function summary({ total, notes }) {
+// A printed report must explain itself.
+const TERMS =
+  "A request has failed if it got a 5xx status, was cut off, or was given up while it was slow. " +
+  "Those that never arrived at an unreachable region are estimated from the traffic before and " +
+  "after. The estimated availability and the error budgets count them as failures.";
+
+function summary({ total, notes, from_unix_s, to_unix_s }) {
   const sentences = [
     total.estimated_availability === null
       ? "No requests are known, so the availability is unknown."
       : [
           h("b", {}, `${availability(total.estimated_availability)} available`),
+          total.estimated_missing > 0 && " (estimated)",
           total.no_data_s ? ", as far as there is data." : ".",
           ` Of ${counted(total.requests, "measured request")}, ${count(total.failed)} failed,`,
           ` and an estimated ${count(total.estimated_missing)} more never arrived.`,
@@ -75,9 +82,11 @@ function summary({ total, notes }) {
     total.unanswered > 0 &&
       ` Not included: ${counted(total.unanswered, "request")} that clients cancelled early.`,
   ];
-  const gap = `For ${duration(total.no_data_s * 1000)} of this period, data is missing`;
+  const complete = duration(Math.max(0, to_unix_s - from_unix_s - total.no_data_s) * 1000);
+  const gap = `The data is complete for ${complete}, and missing for ${duration(total.no_data_s * 1000)}`;
   return [
     h("p.verdict", {}, sentences),
+    h("p.muted", {}, TERMS),
     [...(total.no_data_s ? [gap] : []), ...notes].map((text) => notice("unknown", `${text}.`)),
   ];
 }
@@ -169,7 +178,7 @@ async function render(...segments) {
     h(
       "header.title",
       {},
-      h("h1", {}, `Availability${service && ` of ${service}`}`),
+      h("h1", {}, `Availability of ${service || report.cluster}`),
       h("p", {}, span),
     ),
     periodControls(period, service, report),

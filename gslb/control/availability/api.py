@@ -106,6 +106,7 @@ class ReportApi(Component):
                 drills=drills_of(drills),
                 history_from_unix_s=history_from_s,
                 notes=notes,
+                cluster=self._plans.plan.cluster,
             )
 
         return await asyncio.to_thread(build)
@@ -133,8 +134,6 @@ class ReportApi(Component):
             for name in config.regions
             if name not in config.balancers
         ]
-        if self._plans.plan.forwarding.balancer.routes and not config.secrets.cookie:
-            notes.append("Without secrets.cookie, no region counts what front doors forward to it")
         if not self._history.is_shared:
             notes.append("The nodes share no Redis, so no edge learns of the regions' requests")
         errors = archive.storage_error, self._history.storage_error

@@ -3,6 +3,9 @@
 A request counts in the region at which it has arrived from its client or from a front door. If that
 region forwards it, it counts the other region's response, and the other region counts nothing. A
 front door counts only the failures that no region does: its own errors, and what all have handed back.
+
+Without `secrets.cookie`, a region can't tell a front door from another region. The front door then
+counts all that it forwards.
 """
 
 import asyncio
@@ -40,8 +43,7 @@ from gslb.runtime.messages import RequestSamples
 from gslb.runtime.publisher import Publisher
 
 PAUSE_MAX_S = 60  # after a longer pause of the process, or jump of the clock, a new record begins
-# The workers' counters of the requests that have got a maintenance page, by service.
-MAINTENANCE_METRICS: tuple[str, ...] = ()
+MAINTENANCE_PAGES = "gslb_maintenance_responses_total"
 _OF_OWN_CLIENTS = frozenset({Served.HERE, Served.MOVED, Served.ELSEWHERE})
 
 
@@ -52,23 +54,27 @@ class HourCounter:
         current: The record of this hour, as of the last `advance`.
         earlier: The last finished ones, oldest first.
         on_advance: Gets each new version of `current`.
+        counts_forwarded: At an edge, whether no region counts what its front door forwards.
     """
 
     def __init__(
         self, unix_s: float, earlier: tuple[HourSums, ...] = (), *, is_edge: bool = False
     ) -> None:
         self._is_edge = is_edge
+        self.counts_forwarded = False
         self.earlier = earlier
         self.current = _empty(unix_s)
         self.on_advance: Callable[[HourSums], None] = lambda _: None
         self._added = defaultdict[str, list[int]](lambda: [0] * COLUMNS)
 
     def add(self, service: str, sample: RequestSample) -> None:
-        if sample.group.served is Served.BY_NODE and service and any(sample.own):
+        # A front door's `own` failures are also among those that it has forwarded.
+        if service and any(sample.own) and not self.counts_forwarded:
             self._added[service][REQUESTS] += sample.own.requests
             self._added[service][FAILED] += sample.own.failed
             self._added[service][SLOW] += sample.own.slow
-        if self._is_edge or sample.group.served not in _OF_OWN_CLIENTS:
+        counts_clients = self.counts_forwarded or not self._is_edge
+        if not counts_clients or sample.group.served not in _OF_OWN_CLIENTS:
             return
         counts = self._added[service or OTHER]
         counts[REQUESTS] += sample.counts.requests
@@ -138,6 +144,8 @@ class RequestSums(Component):
 
     def configure(self, plan: Plan) -> None:
         self._internal_pools = internal_pools(plan) if plan.balancer else ()
+        has_key = bool(self._plans.config.secrets.cookie)
+        self.counter.counts_forwarded = self._context.role == "edge" and not has_key
         if self._maintenance is None:  # the workers' counters outlive a control process
             self._maintenance = self._maintenance_totals()
 
@@ -150,9 +158,8 @@ class RequestSums(Component):
 
     def _maintenance_totals(self) -> Counter[str]:
         totals = Counter[str]()
-        for metric in MAINTENANCE_METRICS:
-            for (service,), cell in self._plans.series.series(metric):
-                totals[service] += sum(row[cell] for row in self._context.scoreboard.counters)
+        for (service,), cell in self._plans.series.series(MAINTENANCE_PAGES):
+            totals[service] += sum(row[cell] for row in self._context.scoreboard.counters)
         return totals
 
     async def run(self) -> None:

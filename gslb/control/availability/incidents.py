@@ -62,18 +62,26 @@ def with_costs(
     estimates: Sequence[Estimate],
     period: tuple[float, float],
 ) -> list[ReportedIncident]:
-    """A minute of several incidents counts once: for a page before a ticket, and then the newest."""
-    owners: dict[int, int] = {}
+    """A region's losses in one minute count once.
+
+    Among several incidents, that region's own comes first, then a page, and then the newest.
+    """
+    owners: dict[tuple[int, str | None], int] = {}  # by minute, and by region or None for any
     for index, incident in sorted(enumerate(incidents), key=lambda item: item[1].level == "page"):
-        owners.update(dict.fromkeys(minutes_of(incident, *period), index))
+        for minute_s in minutes_of(incident, *period):
+            owners[minute_s, None] = owners[minute_s, incident.region] = index
+
+    def owner(minute_s: int, region: str) -> int | None:
+        return owners.get((minute_s, region), owners.get((minute_s, None)))
+
     failed = Counter[int | None]()
-    for (minute_s, _), (_, count) in minutes.items():
-        failed[owners.get(minute_s)] += count
+    for key, (_, count) in minutes.items():
+        failed[owner(*key)] += count
     missing = defaultdict[int | None, float](float)
     for estimate in estimates:
-        missing[owners.get(estimate.minute_s)] += sum(estimate.missing.values())
+        missing[owner(estimate.minute_s, estimate.region)] += sum(estimate.missing.values())
     known = {minute_s for minute_s, _ in minutes} | {one.minute_s for one in estimates}
-    doubtful = {owners.get(one.minute_s) for one in estimates if not one.is_complete}
+    doubtful = {owner(one.minute_s, one.region) for one in estimates if not one.is_complete}
     has_data = [not known.isdisjoint(minutes_of(one, *period)) for one in incidents]
     return [
         ReportedIncident(

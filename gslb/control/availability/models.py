@@ -33,6 +33,8 @@ class ReportQuery(QueryModel):
             raise GslbError("a period with an end also needs a start")
         if self.begin:
             from_s, to_s = period(self.begin, self.end, now_s, UTC)
+            if self.end and from_s == to_s:
+                raise GslbError("the period is empty: for a whole day, end it with the next one")
         elif match := _MONTH.fullmatch(self.month or f"{datetime.fromtimestamp(now_s, UTC):%Y-%m}"):
             first = datetime(int(match[1]), int(match[2]), 1, tzinfo=UTC)
             from_s, to_s = first.timestamp(), (first + timedelta(31)).replace(day=1).timestamp()
@@ -125,6 +127,7 @@ class AvailabilityReport:
     services: Annotated[Sequence[Figures], doc("each service's total, and then its regions")]
     outages: Sequence[ReportedOutage]
     gaps: Sequence[Gap]
+    cluster: str = ""
     incidents: Sequence[ReportedIncident] = ()
     drills: Sequence[ReportedDrill] = ()
     history_from_unix_s: Annotated[

@@ -51,7 +51,7 @@ def start_of(unix_s: float, span_s: int) -> int:
 class HourSums:
     """What the clients of one node have got, in one hour and one run of the node.
 
-    That of an edge has only the failures of its front door, and shows that DNS was being answered.
+    That of an edge has what only its front door counts, and shows that DNS was being answered.
 
     Attributes:
         services: The counts of each service that had requests, without trailing zeros.

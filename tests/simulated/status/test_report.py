@@ -198,9 +198,35 @@ def test_the_errors_of_a_front_door_are_measured_and_not_estimated_again(new_clu
     assert report["total"]["estimated_missing"] < errors / 10
 
 
-def test_the_report_says_that_it_lacks_the_requests_that_a_front_door_can_not_sign(new_cluster):
+def test_a_front_door_without_a_shared_key_counts_what_it_forwards_once(new_cluster):
     cluster = new_cluster(edge_count=1, servers_per_region=1)
     cluster.file("gslb.yaml").set("edge/frontdoor", FRONT_DOOR)
-    cluster.start()
-    cluster.wait_ready()
-    assert "Without secrets.cookie" in cluster.output("report", *PERIOD)
+    start(cluster, 2, 35, front_door="edge-1")
+    wait_until(cluster, 25)
+    cluster.kill("dublin", "virginia")
+    wait_until(cluster, 55)
+
+    total = report_of(cluster)["total"]
+    errors = sum(one.result != "200" for one in cluster.trace.requests)
+    assert 0 < errors < len(cluster.trace.requests)
+    assert (total["requests"], total["failed"]) == (len(cluster.trace.requests), errors)
+
+
+def test_maintenance_has_its_own_line_and_spends_no_error_budget(new_cluster):
+    cluster = new_cluster(edge_count=1, servers_per_region=1)
+    cluster.file("gslb.yaml").update(f"services/{NEAREST}", objective="99.99%")
+    start(cluster, 2, 35)
+    wait_until(cluster, 20)
+    cluster.output("maintenance", NEAREST, "--for", "1h")
+    wait_until(cluster, 55)
+
+    results = [one.result for one in cluster.trace.requests]
+    total = report_of(cluster)["total"]
+    assert results.count("503") > 20
+    # Workers report once a second, and leave out a service that is in maintenance by then.
+    assert results.count("200") - 4 <= total["requests"] <= results.count("200")
+    assert total["failed"] == 0
+    assert total["maintenance"] == results.count("503")
+    text = cluster.output("report", *PERIOD)
+    assert "met, 100 % of the budget left" in text
+    assert f"{NEAREST}: {total['maintenance']} requests" in text

@@ -232,6 +232,7 @@ class _Course:
             level=self.worst.level,
             from_unix_s=self.from_s,
             to_unix_s=None if self.to_s == math.inf else self.to_s,
+            region=self.region,
             ticket_from_unix_s=paged_until_s if paged_until_s < self.to_s else None,
             steps=to_steps(events, self.region),
             overrides=[*filter(self._names, overrides[first:last])],

@@ -94,6 +94,7 @@ class Incident:
     level: Annotated[AlertLevel, doc("the highest that it has had")]
     from_unix_s: float
     to_unix_s: Annotated[float | None, doc("null if it hasn't ended")] = None
+    region: Annotated[str | None, doc("the region whose traffic it concerns, if any")] = None
     ticket_from_unix_s: Annotated[float | None, doc("when a page has become a ticket")] = None
     steps: Annotated[Sequence[EventResponse], doc("those in the time range, oldest first")] = ()
     summary: Annotated[

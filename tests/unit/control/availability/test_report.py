@@ -185,6 +185,14 @@ def test_a_minute_of_two_incidents_costs_only_the_more_serious_one():
     assert [(one.failed, one.estimated_missing) for one in costs] == [(121, 7), (181, 0)]
 
 
+def test_the_failures_of_a_region_are_the_cost_of_its_own_incident():
+    errors = Incident(text="errors", level="page", region="a", from_unix_s=130, to_unix_s=150)
+    loss = Incident(text="loss", level="page", region="b", from_unix_s=170, to_unix_s=175)
+    estimates = [Estimate("b", 170, 175, {WWW: 7}, 0)]
+    costs = with_costs([errors, loss], {(120, "a"): (100, 32)}, estimates, (0, 3600))
+    assert [(one.failed, one.estimated_missing) for one in costs] == [(32, 0), (0, 7)]
+
+
 def test_an_incident_of_several_days_is_listed_once():
     def event(at_s, state):
         details = {"rule": "region_down", "alert_level": "page", "problem_region": "a"}
