@@ -31,6 +31,7 @@ from gslb.control.status.impact import (
     failing_clients,
     failing_open,
     failing_services,
+    maintenance_beside,
     slow_beside_spillover,
 )
 from gslb.control.status.recent_changes import recent_changes
@@ -63,6 +64,7 @@ def cluster_view(facts: ClusterFacts) -> ClusterResponse:
         notices=[
             *_delayed_failovers(facts),
             *failing_open(facts),
+            *maintenance_beside(facts, impact),
             *slow_beside_spillover(facts),
             *_configuration_trials(facts),
             *_automatic_failback(facts),

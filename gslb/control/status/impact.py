@@ -7,9 +7,9 @@ It first says what the clients of the services get now, and since when. The firs
 3. Another region serves them, because their own is slow or failing.
 4. They get far more 4xx responses than usual.
 5. Their requests are slow.
-6. Requests fail only for a few networks, or most are unanswered, or they no longer fail, or the
-   error rate is normal. This isn't said while something else pages: clients may then fail where
-   nothing counts them, as with an expired certificate.
+6. They get the maintenance page, or requests fail only for a few networks, or most are unanswered,
+   or they no longer fail, or the error rate is normal. This isn't said while something else pages:
+   clients may then fail where nothing counts them, as with an expired certificate.
 
 Then it names the cause. Pages come before tickets, and within each the largest subject comes first:
 a site, a region or an edge, a pool, a server. If none of the above applies, the cause stands alone.
@@ -103,7 +103,6 @@ def _evident_impact(facts: ClusterFacts, *, loss_first: bool = False) -> ClientI
         impact
         or _of_rows(facts, attrgetter("client_errors"), "of the requests get a 4xx status")
         or _of_rows(facts, attrgetter("slow"), "of the requests are slow")
-        or _in_maintenance(facts)
     )
     if impact is None:
         return None
@@ -167,20 +166,27 @@ def _in_maintenance(facts: ClusterFacts) -> ClientImpact | None:
     return ClientImpact(level="unknown", text=text, subject=Subject(service=min(names)))
 
 
+def maintenance_beside(facts: ClusterFacts, headline: ClientImpact) -> Iterator[str]:
+    """Name the services in maintenance, if something worse has the headline."""
+    if (planned := _in_maintenance(facts)) and planned.text != headline.text:
+        yield planned.text
+
+
 def _without_impact(facts: ClusterFacts, unknown: Sequence[str]) -> ClientImpact:
     """Apply rule 6, or else state the largest problem."""
     counted = facts.counted_regions()
     pages = {problem.rule for problem in facts.problems if problem.level == "page"}
+    planned = _in_maintenance(facts)
     may_be_affected = pages or any(
         region.state in {State.DOWN, State.UNKNOWN}
         for name, region in facts.regions.items()
         if name not in counted
     )
-    level: ImpactLevel = "unknown" if may_be_affected else "ok"
+    level: ImpactLevel = "unknown" if may_be_affected or planned else "ok"
     # Rule 1 has taken all other failures.
     few = _of_rows(facts, attrgetter("failing"), f"{_SEEN} of a few networks, or in long polls")
     unanswered = _of_rows(facts, attrgetter("unanswered"), "of the requests end without a response")
-    if minor := few or unanswered or _recovery(facts):
+    if minor := planned or few or unanswered or _recovery(facts):
         # The measured problems are about a longer time, and would contradict it.
         cause = _largest(facts, [one for one in facts.problems if not _has_ended(facts, one)])
         if cause is None or (cause.level != "page" and cause.rule != "region_down"):

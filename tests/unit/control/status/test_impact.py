@@ -8,8 +8,9 @@ from gslb.common.json_documents import to_json
 from gslb.control.status.cluster_view import (
     cluster_view,
 )
-from gslb.control.status.impact import client_impact
+from gslb.control.status.impact import client_impact, impact_for_alerts
 from gslb.model import Leadership, RegionStatus, State, Status
+from gslb.model.maintenance import MaintenancePage
 from gslb.model.problems import ProblemState
 from tests.support.control.cluster_facts import (
     FAILS,
@@ -22,6 +23,8 @@ from tests.support.control.cluster_facts import (
     services,
 )
 from tests.support.control.problems import about
+
+PLANNED = "The clients of www get the maintenance page"
 
 
 def view(given):
@@ -422,3 +425,29 @@ def test_a_region_that_fails_its_checks_is_named_although_it_still_reports():
         "The measured error rate is normal",
         "Health checks fail for eu-west; unanswered requests aren't counted",
     ]
+
+
+def in_maintenance(*problems):
+    return facts(status=Status(maintenance={"www": MaintenancePage(0)}), problems=problems)
+
+
+@pytest.mark.parametrize(
+    ("problems", "headline"),
+    [
+        pytest.param([], PLANNED, id="alone"),
+        pytest.param([problem("A ticket")], PLANNED, id="a ticket"),
+        pytest.param([problem("A page", "page")], "A page", id="a page"),
+        pytest.param([lost("us-east", NOW_S - 2)], "us-east is down", id="a lost region"),
+        pytest.param([lost("us-east", NOW_S - 2, "ticket")], "us-east is down", id="just lost"),
+    ],
+)
+def test_a_maintenance_is_named_once_and_after_anything_worse(problems, headline):
+    found = cluster_view(in_maintenance(*problems))
+    assert found.impact.text.startswith(headline)
+    assert [found.impact.text, *found.notices].count(PLANNED) == 1
+    assert not found.ok
+
+
+def test_a_maintenance_is_not_the_impact_of_an_alert():
+    assert impact_for_alerts(in_maintenance(problem("A page", "page"))) is None
+    assert impact_for_alerts(in_maintenance(lost("us-east", NOW_S))).startswith("us-east is down")
