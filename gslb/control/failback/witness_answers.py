@@ -146,8 +146,7 @@ class AnswerBuilder:
 
 def _decides_holds(row: Mapping[str, object]) -> bool:
     """Whether an override or its tombstone is about a region, or about a service in one."""
-    is_for_all_regions = row["kind"] in {"pause", "maintenance"}
-    return not is_for_all_regions and not OverrideTarget.parse(str(row["target"])).pool
+    return row["kind"] != "pause" and not OverrideTarget.parse(str(row["target"])).pool
 
 
 def decrypt(data: bytes, query: WitnessQuery, key: bytes) -> bytes:

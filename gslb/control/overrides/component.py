@@ -24,6 +24,7 @@ from gslb.control.overrides.effects import (
 )
 from gslb.control.overrides.holds import Epochs, stopped_by
 from gslb.control.overrides.leases import is_renewal
+from gslb.control.overrides.maintenance.models import MAINTENANCE_OVERRIDES
 from gslb.control.overrides.models import (
     DRAINED,
     INTERNAL_CONNECTIONS,
@@ -115,8 +116,8 @@ class OverrideControl(Component):
         # The result of `_by_server`, with the inputs from which it was computed.
         self._server_cache: tuple[object, ServerOverrides] = None, ServerOverrides({}, {})
         self._claims_cache: tuple[object, Mapping[str, Claims]] = None, {}  # likewise for `claims`
-        self._report_cache: tuple[object, list[JsonObject]] = None, []  # and for `report`
-        members.watch(self._merge, OVERRIDES)
+        self._report_cache: tuple[object, Mapping[str, object]] = None, {}  # and for `report`
+        members.watch(self._merge, OVERRIDES, MAINTENANCE_OVERRIDES)
 
     def _restore(self, saved: JsonObject) -> None:
         self.overrides.restore(saved.get("overrides", ()), *self._context.clock.resume(saved))
@@ -387,14 +388,18 @@ class OverrideControl(Component):
 
     def _merge_from(self, member: Member) -> bool:
         now_ms = self._context.now_ms()
-        return self.overrides.merge_entries(member.get(OVERRIDES), now_ms, now_ms + member.ahead_ms)
+        entries = *member.get(OVERRIDES), *member.get(MAINTENANCE_OVERRIDES)
+        return self.overrides.merge_entries(entries, now_ms, now_ms + member.ahead_ms)
 
     def report(self) -> Mapping[str, object]:
         inputs = dict(self.overrides.entries), self.overrides.pauses(self._context.now_ms())
         if inputs != self._report_cache[0]:
-            self._report_cache = inputs, [*map(json_fields, self._shared())]
-        _, rows = self._report_cache
-        return {OVERRIDES.name: rows} if rows else {}
+            values: dict[str, list[JsonObject]] = {}
+            for override in self._shared():
+                key = MAINTENANCE_OVERRIDES if isinstance(override, Maintenance) else OVERRIDES
+                values.setdefault(key.name, []).append(json_fields(override))
+            self._report_cache = inputs, values
+        return self._report_cache[1]
 
     def _shared(self) -> Iterator[Override]:
         """Yield the overrides that this node passes on.

@@ -210,6 +210,15 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "since_ms": now_ms,
             }
         ],
+        "maintenance_overrides": [
+            {
+                "target": "www.example.com@*",
+                "kind": "maintenance",
+                "stamp": stamp,
+                "expires_ms": now_ms + 1_800_000,
+                "excepted": ["10.0.7.0/24"],
+            }
+        ],
         "overridden_health": {f"{region}/web/web-1": ["down", "status 503"]},
         "stays": [[f"www.{region}.test", "web", "no_better", regions[0], 0.31, int(unix_s) + 40]],
         "throughput": {"total": True, "services": {f"www.{region}.test": True}},
