@@ -148,6 +148,7 @@ class ExplainedRequest:
             "response",
             "preflight",
             "no_route",
+            "maintenance",
             "https_redirect",
             "self_report",
             "tcp",

@@ -1,15 +1,43 @@
-"""Finds the pools of a region that a maintenance covers: those that nothing else depends on."""
+"""Finds what a maintenance covers in a region: its requests, and the pools that nothing else needs."""
 
-from collections.abc import Iterator, Mapping
+import re
+from collections.abc import Collection, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 
-from gslb.balancer.routing.pool_services import PoolServices, internal_pools
+from gslb.balancer.routing.pool_services import PoolServices, internal_pools, service_of_host
 from gslb.common.reuse import once_per_object
-from gslb.model import Plan, Route
+from gslb.http.client_address import Networks
+from gslb.http.request import Request
+from gslb.model import Address, Plan, Route
 
 # Stands for the clients that can't be in maintenance, among the users of a pool.
 OTHER_HOSTS = "hosts that are no service"
 TCP_CLIENTS = "TCP clients"
+# RFC 8555 §8.3. A token has neither dots nor slashes, so no other page can be reached this way.
+_is_acme_challenge = re.compile(rb"/\.well-known/acme-challenge/[\w-]+").fullmatch
+
+
+def closed_services(
+    plan: Plan, in_maintenance: Collection[str], route: Route, request: Request
+) -> Collection[str]:
+    """Return the service of a request's Host, or else all that share its route, if they are closed."""
+    service = service_of_host(plan, request.host)
+    services = (service,) if service else _users_by_route(plan).get(id(route), ())
+    if not all(name in in_maintenance for name in services):
+        return ()
+    return () if request.method == b"GET" and _is_acme_challenge(request.target) else services
+
+
+def service_of_page(
+    closed: Collection[str], excepted: Mapping[str, Networks], client: Address
+) -> str:
+    """Return the one of `closed_services` whose page a client gets; "" if all let it through."""
+    return min((name for name in closed if client not in excepted[name]), default="")
+
+
+@once_per_object
+def _users_by_route(plan: Plan) -> Mapping[int, Collection[str]]:
+    return {id(route): names for route, names in routes_with_users(plan)}
 
 
 def routes_with_users(plan: Plan) -> Iterator[tuple[Route, AbstractSet[str]]]:

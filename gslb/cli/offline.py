@@ -44,4 +44,4 @@ def explain_offline(directory: Path, subject: str | UrlRequest, client_text: str
         return look_up(inputs, subject, client_text, {}, time.time())
     steering = look_up(inputs, subject.name, client_text, {}, time.time())
     explainer = RequestExplainer(config, plan, lambda: texts.contents)
-    return explainer.explain(steering, subject, is_operator=True)
+    return explainer.explain(steering, subject, {}, is_operator=True)

@@ -5,24 +5,19 @@ preflight, and precedes limits, logins and forwarding. So the page needs no pass
 and a request that passes it still meets all guards of its route.
 """
 
-import re
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 
-from gslb.balancer.maintenance_scope import routes_with_users
+from gslb.balancer.maintenance_scope import closed_services, service_of_page
 from gslb.balancer.proxy.exchange import HttpExchange, Refusal, Step
 from gslb.balancer.proxy.runtime import Runtime
-from gslb.balancer.routing.pool_services import service_of_host
-from gslb.common.reuse import once_per_object
 from gslb.common.telemetry import Counters
 from gslb.health.passive.samples import RequestSample
 from gslb.http.client_address import Networks, parse_networks
 from gslb.http.probe_token import is_signed_check
-from gslb.model import Plan, World
+from gslb.model import World
 from gslb.model.maintenance import MaintenancePage
 
 OVERDUE_RETRY_S = 60  # `Retry-After` once the planned end has passed
-# RFC 8555 §8.3. A token has neither dots nor slashes, so no other page can be reached this way.
-_is_acme_challenge = re.compile(rb"/\.well-known/acme-challenge/[\w-]+").fullmatch
 
 
 class MaintenanceGate:
@@ -48,11 +43,10 @@ class MaintenanceGate:
         return self._show_page if self._pages else None
 
     def _show_page(self, exchange: HttpExchange) -> Refusal | None:
-        services = self._services_of(exchange)
-        if not all(name in self._pages for name in services) or self._must_pass(exchange):
+        closed = closed_services(self._plan, self._pages, exchange.route.config, exchange)
+        if not closed or self._is_check(exchange):
             return None
-        client = exchange.verified_client()
-        service = min((name for name in services if client not in self._excepted[name]), default="")
+        service = service_of_page(closed, self._excepted, exchange.verified_client())
         if not service:
             return None
         self._counters.add(
@@ -62,16 +56,8 @@ class MaintenanceGate:
         fields = b"Retry-After: %d\r\n" % (left_s if left_s > 0 else OVERDUE_RETRY_S)
         return Refusal(503, "maintenance", fields)
 
-    def _services_of(self, exchange: HttpExchange) -> Collection[str]:
-        """Return the service of a request's Host, or else all that share its route."""
-        if service := service_of_host(self._plan, exchange.host):
-            return (service,)
-        return _users_by_route(self._plan).get(id(exchange.route.config), ())
-
-    def _must_pass(self, exchange: HttpExchange) -> bool:
+    def _is_check(self, exchange: HttpExchange) -> bool:
         if exchange.request.is_check:
-            return True
-        if exchange.method == b"GET" and _is_acme_challenge(exchange.target):
             return True
         # A check with another method than GET or HEAD is known only by its signature.
         secrets = self._plan.session_secret, *self._plan.old_session_secrets
@@ -84,8 +70,3 @@ class MaintenanceGate:
         page from a failure. Neither must move clients, page, or undo a new configuration.
         """
         return tuple(one for one in samples if one.group.service not in self._pages)
-
-
-@once_per_object
-def _users_by_route(plan: Plan) -> Mapping[int, Collection[str]]:
-    return {id(route): names for route, names in routes_with_users(plan)}

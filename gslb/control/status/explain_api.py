@@ -83,9 +83,10 @@ class ExplainApi(Component):
                     name=url.name, client=query.client, without=query.without
                 )
             )
+            maintenance = self._without("").maintenance
             # The first call for a configuration parses its files, which takes seconds if they are large.
             return await asyncio.to_thread(
-                explainer.explain, steering, url, is_operator=is_operator
+                explainer.explain, steering, url, maintenance, is_operator=is_operator
             )
 
     def _current_explainer(self) -> RequestExplainer:

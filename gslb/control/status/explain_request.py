@@ -23,6 +23,7 @@ from gslb.admin.request_explanation import (
     RequestExplanation,
     UrlRequest,
 )
+from gslb.balancer.maintenance_scope import closed_services, service_of_page
 from gslb.balancer.request_key import parse_key
 from gslb.balancer.routing.access import trusts_listener
 from gslb.balancer.routing.actions import RouteActions
@@ -45,6 +46,7 @@ from gslb.config.schema.routes import access_rule
 from gslb.config.schema.service_routes import ServiceRoute
 from gslb.control.status.explain import parse_client
 from gslb.errors import HttpError
+from gslb.http.client_address import parse_networks
 from gslb.http.forwarding import split_message
 from gslb.http.listeners import https_redirect
 from gslb.http.listeners.redirect_server import SAFE
@@ -65,6 +67,7 @@ from gslb.model import (
     Route,
     Split,
 )
+from gslb.model.maintenance import MaintenancePage
 from gslb.model.server_address import unix_path
 from gslb.model.units import split_host_port
 
@@ -101,7 +104,12 @@ class RequestExplainer:
         return RouteLines(self._texts())
 
     def explain(
-        self, steering: Explanation, url: UrlRequest, *, is_operator: bool
+        self,
+        steering: Explanation,
+        url: UrlRequest,
+        maintenance: Mapping[str, MaintenancePage],
+        *,
+        is_operator: bool,
     ) -> RequestExplanation:
         """Add the request to the explanation for its host. Only an operator sees configured values."""
         region, *others = _regions_of(steering) or [""]
@@ -120,7 +128,9 @@ class RequestExplainer:
                 services = balancer_services(self.config, regions, self._plan.services)
                 self._tables[region] = RouteTable(balancer, regions[region], services)
             table = self._tables[region]
-            walk = _Walk(table, self._lines, url, steering.client, is_operator=is_operator)
+            walk = _Walk(
+                table, self._lines, url, steering.client, maintenance, is_operator=is_operator
+            )
             base = walk.follow(base, self._plan)
         elif region:
             summary = (
@@ -174,12 +184,14 @@ class _Walk:
         lines: RouteLines,
         url: UrlRequest,
         client: str,
+        maintenance: Mapping[str, MaintenancePage],
         *,
         is_operator: bool,
     ) -> None:
         self._table = table
         self._lines = lines
         self._url = url
+        self._maintenance = maintenance
         self._is_operator = is_operator
         self._region = table.region.name
         self._balancer_place = lines.balancer(self._region)
@@ -298,6 +310,9 @@ class _Walk:
             reason = first.text if first else "the client's address is unknown"
             summary = f"{self._region} refuses it with {status}: {reason}{where}."
             return replace(found, result="refused", summary=summary, status=status)
+        if announced is None and (service := self._service_of_page(route, plan)):
+            summary = f"{self._region} responds with 503: {service} is in maintenance."
+            return replace(found, result="maintenance", summary=summary, status=503)
         if is_missing and announced is None:
             summary = f"{self._region} responds with 404: no route matches."
             return replace(found, result="no_route", summary=summary, status=404)
@@ -321,6 +336,14 @@ class _Walk:
         required = dict.fromkeys(one.text for one in found.guards if one.verdict == "required")
         condition = f"With {' and '.join(required)}, " if required else ""
         return replace(found, summary=f"{condition}{self._region} {found.summary}")
+
+    def _service_of_page(self, route: Route, plan: Plan) -> str:
+        if not (pages := self._maintenance):
+            return ""
+        plan = replace(plan, balancer=Balancer(self._region, self._table.routes, {}))
+        closed = closed_services(plan, pages, route, self._request)
+        excepted = {name: parse_networks(pages[name].excepted) for name in closed}
+        return service_of_page(closed, excepted, self._client)
 
     def _describe(self, route: Route) -> ExplainedSetting:
         """Describe a route with the hosts that are written in it, and not with all their aliases."""

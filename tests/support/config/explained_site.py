@@ -93,4 +93,4 @@ def site(folder, *replacements):
 def _explain(inputs, explainer, url, client="127.0.0.1", method="GET", *headers, is_operator=True):
     request = request_for(url, method, headers)
     steering = explain(inputs, request.name, client, 0.0)
-    return explainer.explain(steering, request, is_operator=is_operator).request
+    return explainer.explain(steering, request, {}, is_operator=is_operator).request
