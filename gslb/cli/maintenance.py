@@ -83,11 +83,10 @@ def maintenance(
         "break_glass": break_glass,
     }
     options = {"method": "POST", "body": body, "timeout_s": DRY_RUN_TIMEOUT_S}
-    preview = client.request(url, "/maintenance", MaintenancePreview, dry_run="yes", **options)
-    unconfirmed: Collection[str] = ()
-    if not dry_run:
-        client.request(url, "/maintenance", MaintenanceList, **options)
-        unconfirmed = _wait_for_nodes(url, preview.services)
+    if dry_run:
+        options["dry_run"] = "yes"
+    preview = client.request(url, "/maintenance", MaintenancePreview, **options)
+    unconfirmed = [] if dry_run else _wait_for_nodes(url, preview.services)
 
     def print_text(_: object) -> None:
         echo(preview.summary)

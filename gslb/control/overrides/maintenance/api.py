@@ -1,7 +1,7 @@
 """The endpoints of `gslb maintenance`. Only an edge can start one, but any node can end it."""
 
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 
 from gslb.admin.handlers import Operations
@@ -28,7 +28,7 @@ from gslb.control.overrides.pauses.api import check_reach, whole_service
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import OVERRIDES_MAX, TEXT_MAX, Maintenance
-from gslb.model import Service, service_key
+from gslb.model import Service, Status, service_key
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
@@ -66,15 +66,27 @@ class MaintenanceApi(Component):
         if body.action == "end":
             names = self._check_end(body)
             return preview_end(body, names, self._publisher.status, self._still_down(names))
-        services = self._check_start(body)
+        return await self._describe_start(body, self._check_start(body), self._publisher.status)
+
+    async def _describe_start(
+        self, body: MaintenanceRequest, services: Sequence[Service], before: Status
+    ) -> MaintenancePreview:
         config = self._plans.config
         if self._users[0] is not config:
             self._users = config, await self._plans.in_thread(lambda: users_in_all_regions(config))
-        return preview_start(body, services, config, self._publisher.status, self._users[1])
+        return preview_start(body, services, config, before, self._users[1])
 
-    async def _apply(self, body: MaintenanceRequest) -> MaintenanceList:
-        is_end = body.action == "end"
-        names = self._check_end(body) if is_end else [one.name for one in self._check_start(body)]
+    async def _apply(self, body: MaintenanceRequest) -> MaintenancePreview:
+        if body.action == "end":
+            preview = await self._preview(body)
+            await self._record(body, preview.services)
+            return preview
+        # The description takes seconds in a large cluster, and the page must not wait for that.
+        services, before = self._check_start(body), self._publisher.status
+        await self._record(body, [service.name for service in services])
+        return await self._describe_start(body, services, before)
+
+    async def _record(self, body: MaintenanceRequest, names: Sequence[str]) -> None:
         now_ms = self._context.now_ms()
         self._control.apply_maintenance(
             Maintenance(
@@ -85,12 +97,11 @@ class MaintenanceApi(Component):
                 since_ms=now_ms,
                 expires_ms=now_ms + int(1000 * (body.duration or 0)),
                 excepted=body.excepted,
-                is_over=is_end,
+                is_over=body.action == "end",
             )
             for name in names
         )
         await self._context.directory.wait_before_response("overrides")
-        return self._list()
 
     def _check_start(self, body: MaintenanceRequest) -> list[Service]:
         """Return the services of a request, each once. Raises ChangeRefused."""
