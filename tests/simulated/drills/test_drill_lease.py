@@ -7,9 +7,10 @@ from gslb.admin.operators import fingerprint
 from gslb.errors import NodeError
 from gslb.tools.drill.lease import LEASE_S, DrillLease, LeaseLost, UnexpectedPage
 from tests.simulation.cluster import address
-from tests.simulation.helpers import configure, start, use_other_balancer
+from tests.simulation.helpers import STARTUP_S, configure, start, use_other_balancer
 from tests.simulation.network import network
 from tests.simulation.processes import clock
+from tests.simulation.trace import NEAREST
 
 EDGES = ("edge-1", "edge-2")
 TOKEN = "gslb_bob"
@@ -213,3 +214,10 @@ def test_a_late_request_does_not_undo_a_newer_one(cluster):
         body = {"target": "dublin", "action": action, "for": "20s", "lease": "0" * 16}
         cluster.api("/overrides", method="POST", body=body | {"sequence": sequence})
     assert actions(cluster, ["edge-1"]) == ["down"]
+
+
+def test_a_maintenance_is_refused_during_a_live_drill(cluster):
+    cluster.wait(STARTUP_S)
+    hold("drain")
+    output = cluster.output("maintenance", NEAREST, "--for", "1h", exit_code=2)
+    assert "a live drill is running" in output

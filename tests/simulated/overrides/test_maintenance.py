@@ -1,10 +1,15 @@
 """`gslb maintenance`: it excuses stopped servers, hides nothing else, and ends only when they are back."""
 
+import asyncio
 import re
 import shlex
 from pathlib import Path
 
+from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.maintenance.component import MaintenanceControl
+from gslb.control.overrides.maintenance.models import SERVICES_MAX
+from gslb.control.plans.component import Plans
+from gslb.health.overrides import EXCEPTED_MAX
 from tests.simulation.active_passive import DECIDED_S, configured
 from tests.simulation.canaries import apply, edit_routes, prepare, visit
 from tests.simulation.cluster import address, admin_url
@@ -18,6 +23,7 @@ from tests.simulation.helpers import (
     start,
     use_other_balancer,
 )
+from tests.simulation.processes import clock
 from tests.simulation.trace import NEAREST
 
 GUIDE = (Path(__file__).parents[3] / "docs/howto/maintenance.md").read_text()
@@ -241,3 +247,83 @@ def test_a_maintenance_is_refused_while_an_older_node_runs(new_cluster, monkeypa
     monkeypatch.setattr(MaintenanceControl, "report", lambda _: {})
     cluster.wait(3)
     assert "an older version of gslb runs on dublin/" in refusal(cluster, NEAREST, "--for", "1h")
+
+
+def test_the_overrides_that_an_older_node_reads_never_have_a_maintenance(new_cluster, monkeypatch):
+    """After a rollback, 0.4.0 would have a ticket for the unknown kind, and tombstones stay."""
+    report, kinds = OverrideControl.report, set()
+
+    def record(control):
+        values = report(control)
+        kinds.update(row["kind"] for row in values.get("overrides", ()))
+        return values
+
+    monkeypatch.setattr(OverrideControl, "report", record)
+    cluster = settle(new_pair(new_cluster))
+    cluster.output("override", "weight", "dublin", "50%")
+    begin(cluster)
+    cluster.output("maintenance", NEAREST, "--end")
+    assert kinds == {"weight"}
+
+
+def test_the_page_does_not_wait_for_the_preview_of_a_large_cluster(new_cluster, monkeypatch):
+    cluster = settle(new_pair(new_cluster))
+    in_thread, apply_maintenance = Plans.in_thread, OverrideControl.apply_maintenance
+    applied_at = []
+
+    async def slowly(plans, work):
+        await asyncio.sleep(4)
+        return await in_thread(plans, work)
+
+    def record(control, changes):
+        applied_at.append(clock.elapsed_s)
+        apply_maintenance(control, changes)
+
+    monkeypatch.setattr(Plans, "in_thread", slowly)
+    monkeypatch.setattr(OverrideControl, "apply_maintenance", record)
+    began_at = clock.elapsed_s
+    output = begin(cluster)
+    assert applied_at[0] - began_at < 1
+    assert "You may stop" in output
+    assert "This replaces" not in output
+    assert "This replaces" in begin(cluster)
+
+
+def test_explain_says_which_requests_get_the_page(new_cluster):
+    cluster = settle(new_pair(new_cluster))
+    begin(cluster, "1h", "--except", "10.0.7.0/24")
+
+    def explained(client, path="/"):
+        url = f"http://{NEAREST}{path}"
+        request = run_json(cluster, "explain", url, "--client", client)["request"]
+        return request["result"], request["status"]
+
+    assert explained("10.0.8.1") == ("maintenance", 503)
+    assert explained("10.0.7.1") == ("forwarded", None)
+    assert explained("10.0.8.1", "/.well-known/acme-challenge/a") == ("forwarded", None)
+
+
+def test_a_maintenance_works_up_to_its_limits_and_is_refused_beyond(new_cluster):
+    cluster = new_pair(new_cluster)
+    names = [f"site-{number}.example.com" for number in range(SERVICES_MAX)]
+    services = {name: {"regions": [*REGIONS]} for name in names}
+    cluster.file("gslb.yaml").update("services", **services)
+    settle(cluster)
+    one_more, *networks = (f"--except=2001:db8:{n:x}::/48" for n in range(EXCEPTED_MAX + 1))
+    assert f"{EXCEPTED_MAX}" in refusal(cluster, NEAREST, "--for=1h", *networks, one_more)
+    assert f"{SERVICES_MAX}" in refusal(cluster, NEAREST, *names, "--for=1h")
+    assert "All nodes have confirmed" in cluster.output(
+        "maintenance", *names, "--for=1h", *networks
+    )
+    assert shows_page(cluster, host=names[-1])
+    assert "room for 0 more" in refusal(cluster, NEAREST, "--for=1h")
+
+
+def test_a_server_that_has_just_been_stopped_is_not_back(new_cluster):
+    """The last server of a pool stays up for some seconds, because it may be restarting."""
+    cluster = settle(new_pair(new_cluster))
+    begin(cluster, "8s")
+    cluster.kill("dublin-web-1")
+    keeps_its_clients(cluster, 4)
+    assert "pool web has no server in dublin" in refusal(cluster, NEAREST, "--end")
+    keeps_its_clients(cluster, DOWN_S)

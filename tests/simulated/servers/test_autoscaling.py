@@ -5,9 +5,10 @@ from gslb.control.health.serving_monitor import ServingMonitor
 from tests.simulation.applications import Cloud
 from tests.simulation.cluster import address
 from tests.simulation.config_edits import remove_redis
-from tests.simulation.helpers import alert_at_once, configure, start_without_edge
+from tests.simulation.helpers import alert_at_once, configure, start, start_without_edge
 from tests.simulation.http_clients import responding_servers
 from tests.simulation.processes import current_process
+from tests.simulation.trace import NEAREST
 
 WINDOW_S = 2  # a server is replaced after it has been down for this time
 
@@ -216,3 +217,15 @@ def test_two_nodes_with_a_redis_each_stop_scaling_and_say_so(new_cluster):
         cluster.wait(20)
         assert list(cloud.servers) == ["extra-1"]
     cluster.until(lambda: list(cloud.servers) == ["extra-2"], within_s=20)
+
+
+def test_a_server_that_is_stopped_in_a_maintenance_is_replaced_only_after_it(new_cluster):
+    cluster, cloud = prepare(new_cluster, nodes_per_region=2)
+    start(cluster)
+    wait_until_used(cluster, "extra-1", within_s=30)
+    cluster.output("maintenance", NEAREST, "--for", "1h")
+    cluster.kill("extra-1")
+    cluster.wait(10 * WINDOW_S)
+    assert list(cloud.servers) == ["extra-1"]
+    cluster.output("maintenance", NEAREST, "--end")
+    wait_until_used(cluster, "extra-2", within_s=30)

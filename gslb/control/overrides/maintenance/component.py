@@ -129,12 +129,16 @@ class MaintenanceControl(Component):
         return {(name, pool) for pool in needed for name in users_of_pools(plan)[pool]}
 
     def _serves(self, pool: str, status: Status) -> bool:
-        """Whether a pool has a server in use. After a start, that takes a check, and no assumption."""
+        """Whether a pool has a server in use whose last check has passed.
+
+        Its state isn't enough: that is up after this node's start, and while it may be restarting.
+        """
         watched_pool = self._servers.pools.get(pool)  # the monitor may have yet to get a new Plan
         for server, watched in watched_pool.members if watched_pool else ():
             key = str(ServerKey(pool, server.id))
-            is_known = watched is None or watched.tracker.state is not State.UNKNOWN
-            if server.weight and is_known and key not in status.servers:
+            passes = watched is None or watched.passed_at is not None
+            is_back = passes or self._servers.forced(key) is State.UP
+            if server.weight and is_back and key not in status.servers:
                 return True
         return False
 
