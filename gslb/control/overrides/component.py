@@ -24,10 +24,10 @@ from gslb.control.overrides.effects import (
 )
 from gslb.control.overrides.holds import Epochs, stopped_by
 from gslb.control.overrides.leases import is_renewal
-from gslb.control.overrides.maintenance.models import MAINTENANCE_OVERRIDES
 from gslb.control.overrides.models import (
     DRAINED,
     INTERNAL_CONNECTIONS,
+    MAINTENANCE_OVERRIDES,
     OVERRIDES,
     OverrideRequest,
     OverridesStatus,

@@ -1,4 +1,4 @@
-"""The requests, responses and report fields of maintenance."""
+"""The requests, responses and report field of maintenance."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -7,7 +7,6 @@ from typing import Annotated, Literal, NamedTuple
 from annotated_types import MaxLen, MinLen
 from pydantic import Strict
 
-from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
 from gslb.common.report_fields import (
     NAME_MAX,
     Displayed,
@@ -18,7 +17,7 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.control.overrides.models import Effect
-from gslb.health.overrides import EXCEPTED_MAX, OVERRIDES_MAX, TEXT_MAX, Maintenance
+from gslb.health.overrides import EXCEPTED_MAX, OVERRIDES_MAX, TEXT_MAX
 from gslb.model.keys import StrictModel, doc
 from gslb.model.types import Network
 from gslb.model.units import Duration, DurationRange
@@ -111,12 +110,4 @@ MAINTENANCE: ReportField[Mapping[str, tuple[Outage, ...]]] = declare_field(
     ],
     default={},
     from_any_region=True,
-)
-# These overrides are shared apart from the others. 0.4.0 ignores an unknown value, but it would have
-# a ticket for an unknown kind of override, for as long as the tombstone is kept.
-MAINTENANCE_OVERRIDES: ReportField[tuple[Maintenance, ...]] = declare_field(
-    "maintenance_overrides",
-    Annotated[tuple[Maintenance, ...], Entries(OVERRIDES_MAX * (TOMBSTONES_PER_ENTRY + 1))],
-    default=(),
-    from_any_region=False,
 )
