@@ -22,6 +22,7 @@ from gslb.health.overrides import (
     TEXT_MAX,
     ActiveOverride,
     LeaseId,
+    Maintenance,
     Override,
     StoredOverride,
     Target,
@@ -262,6 +263,14 @@ WAIT_PROGRESS: ReportField[Mapping[str, WaitProgress]] = declare_field(
 OVERRIDES: ReportField[tuple[Override, ...]] = declare_field(
     "overrides",
     Annotated[tuple[StoredOverride, ...], Entries(OVERRIDES_MAX * (TOMBSTONES_PER_ENTRY + 1))],
+    default=(),
+    from_any_region=False,
+)
+# These overrides are shared apart from the others. 0.4.0 ignores an unknown value, but it would have
+# a ticket for an unknown kind of override, for as long as the tombstone is kept.
+MAINTENANCE_OVERRIDES: ReportField[tuple[Maintenance, ...]] = declare_field(
+    "maintenance_overrides",
+    Annotated[tuple[Maintenance, ...], Entries(OVERRIDES_MAX * (TOMBSTONES_PER_ENTRY + 1))],
     default=(),
     from_any_region=False,
 )
