@@ -330,8 +330,10 @@ class StatusEvaluator:
             previous = old.regions.get(name)
             state = region.displayed_state
             _, voters = region.votes
-            if previous is None and state is State.UP and new.stale and not voters:
-                log.info("region %s was up before this start", name)  # no news for the history
+            is_saved = previous is None and new.stale and not voters
+            if is_saved and (state is State.UP or (state is State.DOWN and not region.forced)):
+                # This is no news for the history.
+                log.info("region %s was %s before this start", name, state.value)
             elif state is not (previous.displayed_state if previous else State.UNKNOWN):
                 level = logging.INFO if state is State.UP else logging.WARNING
                 emit(log, "region", name, state.value, level=level, reason=region.reason)

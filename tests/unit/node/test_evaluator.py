@@ -1,6 +1,7 @@
 """An edge's real components decide on a fake clock. Nothing runs, listens or probes."""
 
 import json
+import re
 import time
 from dataclasses import replace
 
@@ -34,7 +35,7 @@ SETTLED_S = 45  # longer than the grace period, and than the failover delay
 class Edge:
     """`reports` has the self-report of each region, or None while it is silent."""
 
-    def __init__(self, directory, monkeypatch):
+    def __init__(self, directory, monkeypatch, saved):
         self._now = 1000.0
         monkeypatch.setattr(time, "monotonic", lambda: self._now)
         self._factory = NodeFactory(directory.mktemp("state"), directory.mktemp("config"))
@@ -44,6 +45,7 @@ class Edge:
         self._evaluator = StatusEvaluator(node.context, node.publisher, components)
         for component in (components.regions.names, components.regions, components.failback):
             component.configure(components.plans.plan)
+        components.regions.health.restore(saved)
         self.reports = dict.fromkeys(REGIONS, "up")
         self.drained_elsewhere = set()
         self._evaluator.update_status(force=True)
@@ -85,7 +87,7 @@ class Edge:
 
 @pytest.fixture
 def new_edge(tmp_path_factory, monkeypatch):
-    return lambda: Edge(tmp_path_factory, monkeypatch)
+    return lambda saved=None: Edge(tmp_path_factory, monkeypatch, saved or {})
 
 
 TARGETS = [*REGIONS, "eu-*", "*", "*@eu-west"]
@@ -165,7 +167,7 @@ async def test_a_preview_changes_nothing(new_edge):
 async def test_an_override_does_not_change_health(new_edge, action, report, health):
     with new_edge() as edge:
         edge.override("eu-west", action)
-        edge.reports["eu-west"] = report
+        edge.reports["eu-west"] = "no_servers"
         edge.run(10)
         assert edge.components.regions.health.by_checks("eu-west") == health
 
@@ -192,3 +194,16 @@ async def test_a_drained_region_is_a_last_resort_only_as_far_as_it_works(
         edge.run(10)
         assert edge.regions(ORDERED) == regions
         assert edge.status.regions["eu-west"].displayed_state is State.DRAINING
+
+
+async def test_the_saved_state_of_a_region_is_no_event_after_a_restart(new_edge, caplog):
+    saved = {"eu-west": State.UP, "us-east": State.DOWN}
+    with caplog.at_level("INFO"), new_edge(saved) as edge:
+        edge.reports["eu-west"] = "no_servers"
+        edge.run(3)
+    assert [one for one in caplog.messages if re.match(r"region (eu|us)\S+ (is|was) ", one)] == [
+        "region eu-west was up before this start",
+        "region us-east was down before this start",
+        "region us-east is up",
+        "region eu-west is down",
+    ]
