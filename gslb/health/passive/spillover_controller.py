@@ -709,7 +709,7 @@ class SpilloverController:
         move.returns_fast = True
         self._rose_fast_at = now
         self.cause = SpilloverCause.RETURNING
-        self.reason = "it has recovered, and the forwarded requests fail"
+        self.reason = "it has recovered, and forwarded requests had failed"
         self._rise(move, FAST_RISE_PER_S * elapsed_s)
 
     def _rise_slowly(self, move: Moving, elapsed_s: float, now: float) -> None:

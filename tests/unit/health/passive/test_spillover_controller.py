@@ -609,6 +609,12 @@ def test_a_fast_return_goes_on_when_few_clients_are_left_to_fail_there():
     assert [rise(script, GOOD, there) for there in (WRITES_FAIL, votes(1))] == [10, 10]
 
 
+def test_the_reason_of_a_fast_return_does_not_claim_that_requests_still_fail():
+    script = Script().move(FAILED)
+    assert [rise(script, GOOD, there) for there in (WRITES_FAIL, votes(1))] == [10, 10]
+    assert script.controller.reason == "it has recovered, and forwarded requests had failed"
+
+
 def test_a_destination_gets_no_further_clients_while_they_return():
     script = Script().move(FAILED)
     script.run(10, FAILED, full={"b"})
