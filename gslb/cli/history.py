@@ -14,7 +14,7 @@ from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.cluster import node_urls
 from gslb.cli.layout import echo
 from gslb.cli.options import node_options
-from gslb.common.text import percent
+from gslb.common.text import percent, some_names
 from gslb.control.status.history.models import (
     READ_MAX,
     EventResponse,
@@ -97,8 +97,8 @@ def _print(response: HistoryResponse, limit: int) -> None:
         echo("No events in this time range.")
     if limit and len(events) > limit:
         echo(
-            f"These are the last {limit} of {len(events)} lines; --from 24h shows all, "
-            "--subject NAME fewer."
+            f"These are the last {limit} of {len(events)} lines; add --from TIME to list all, "
+            "or --subject NAME for fewer."
         )
     if response.has_more:
         echo("There are older events: use an earlier --to.")
@@ -143,11 +143,11 @@ def _incidents(incidents: Sequence[Incident], *, show_all: bool) -> Iterator[str
         if not show_all and (omitted := len(steps) - STEPS_MAX) > 1:
             # The first steps have the cause, and the last ones the end.
             yield from _event_lines(steps[: STEPS_MAX // 2], STEP_INDENT, day)
-            yield f"{STEP_INDENT}… {omitted} more steps; --from 24h shows all"
+            yield f"{STEP_INDENT}… {omitted} more steps; add --from TIME to list all"
             steps = steps[STEPS_MAX // 2 + omitted :]
         yield from _event_lines(steps, STEP_INDENT, day)
     if omitted := len(incidents) - len(shown):
-        yield f"  … and {omitted} more; --from 24h shows all"
+        yield f"  … and {omitted} more; add --from TIME to list all"
 
 
 def _milestone_lines(incident: Incident) -> Iterator[str]:
@@ -202,13 +202,15 @@ def _client_impact(response: HistoryResponse) -> Iterator[str]:
         yield f"{failure.service} in {failure.where}: {share} errors seen by clients, from {during}"
     if len(failures) > SUMMARY_MAX:
         yield f"… and {len(failures) - SUMMARY_MAX} more"
+    if lost := {one.component for one in response.problems if one.rule == "region_down"}:
+        yield f"Requests that never reached {some_names(lost)} aren't counted here: see `gslb report`."
     if not traffic.counted:
         yield "Client impact is unknown: no requests were counted in this time range."
-    elif not failures and response.problems:
+    elif not (failures or lost) and response.problems:
         for from_s, to_s in traffic.counted[-SUMMARY_MAX:]:
             yield f"The measured error rate was normal from {_format_interval(from_s, to_s)}."
         yield "It excludes failed connections and delays."
-    elif not failures:
+    elif not (failures or lost):
         for from_s, to_s in traffic.counted[-SUMMARY_MAX:]:
             yield f"No client impact from {_format_interval(from_s, to_s)}."
     for (_, from_s), (to_s, _) in pairwise(traffic.counted[-SUMMARY_MAX:]):

@@ -177,7 +177,8 @@ def test_the_loss_and_the_return_of_a_region_are_told_once(new_cluster, tmp_path
 
     # Neither newer events nor a range that begins later take its story away.
     phases = [line["phase"] for line in incident["summary"]]
-    assert phases == ["cause", "detection", "move", "impact", "end", "end"]
+    assert phases == ["cause", "detection", "move", "impact", "impact", "end", "end"]
+    assert "requests that never reached dublin" in incident["summary"][3]["text"]
     crowded = cluster.api("/events", grouped="yes", limit="1", **{"from": killed_at})
     assert (crowded["has_more"], crowded["incidents"]) == (True, [incident])
     late = cluster.api("/events", grouped="yes", **{"from": str(int(killed_at) + 30)})

@@ -75,7 +75,7 @@ def test_only_the_last_lines_are_shown_without_a_begin(shown):
     assert len(shown(*rows)) == LINES_MAX + 5 + 1
     *lines, hint = shown(*rows, limit=LINES_MAX)
     assert len(lines) == LINES_MAX + 1
-    assert "--from 24h shows all" in hint
+    assert "add --from TIME to list all" in hint
 
 
 def test_missing_redis_and_storage_error_are_shown(shown):
@@ -130,6 +130,10 @@ def test_summary_begins_with_client_impact(summary):
     incident = Incident(text=problem.text, level="page", from_unix_s=at)
     title, _, impact, *_ = summary(problems=[problem], incidents=[incident])
     assert title == "Incidents:"
+    assert impact == "Requests that never reached eu-west aren't counted here: see `gslb report`."
+    assert impact in summary(problems=[problem], failures=[failed])
+    assert not any("normal" in line or "No client" in line for line in summary(problems=[problem]))
+    impact, *_ = summary(problems=[replace(problem, rule="servers_down")])
     assert impact.startswith("The measured error rate was normal from ")
     assert summary(counted=(), external_regions=["ap-south"]) == [
         "Client impact is unknown: no requests were counted in this time range.",
@@ -153,7 +157,7 @@ def test_the_worst_problems_are_listed_rather_than_the_oldest(summary):
     assert (long.split()[-1], outage.split()[-1], more) == (
         "long",
         "outage",
-        "  … and 2 more; --from 24h shows all",
+        "  … and 2 more; add --from TIME to list all",
     )
 
 

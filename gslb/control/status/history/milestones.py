@@ -1,12 +1,13 @@
 """Tells an incident in a few lines: its cause, its detection, the move, the impact and the end.
 
-`gslb history` and the dashboard both show these lines as they are. They have no times of day in
-their texts, because the one uses the local time zone, and the other UTC.
+`gslb history` and the dashboard both show these lines as they are. Their texts have no time of
+day without its zone, because the one uses the local time zone, and the other UTC.
 """
 
 from bisect import bisect
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from datetime import UTC, datetime
 
 from gslb.common.text import counted, percent, some_names
 from gslb.control.status.history.models import (
@@ -57,12 +58,15 @@ def milestones(
         if (direction := flow.follow(event))
         if direction is Direction.BACK or event.at <= last_s
     ]
+    departures = [event for event, way in moves if way is Direction.AWAY]
+    rules = {first.rule, *(event.details.get("rule") for event in events)}
+    is_lost = "region_down" in rules
     return [
         _cause(incident, first, events),
         _detection(first, events),
         *map(_relapse, relapses[-OVERRIDES_MAX:]),
-        *_moves([event for event, way in moves if way is Direction.AWAY], incident, now_s),
-        *_impact(incident, first.region, moments, now_s),
+        *_moves(departures, incident, first.region, now_s),
+        *_impact(incident, first.region, moments, now_s, is_lost=is_lost),
         *_end(incident, moves, is_hidden=is_hidden),
     ]
 
@@ -102,7 +106,7 @@ def _relapse(problem: PastProblem) -> Milestone:
 
 
 def _moves(
-    departures: Sequence[EventResponse], incident: Incident, now_s: float
+    departures: Sequence[EventResponse], incident: Incident, region: str | None, now_s: float
 ) -> list[Milestone]:
     """Take the overrides, and the first move by spillover and by DNS."""
     first: dict[str, Milestone] = {}
@@ -113,7 +117,9 @@ def _moves(
     lines = _by_time([*first.values(), *overrides])
     if omitted := incident.overrides[OVERRIDES_MAX:]:
         lines.append(Milestone("move", f"and {counted(len(omitted), 'more override')}"))
-    return lines or [Milestone("move", "no move of clients was recorded")]
+    if region and not lines:  # each move is a step of a region's incident
+        return [Milestone("move", "no move of clients was recorded")]
+    return lines
 
 
 def _override(override: PastOverride, now_s: float) -> Milestone:
@@ -126,9 +132,16 @@ def _override(override: PastOverride, now_s: float) -> Milestone:
 
 
 def _impact(
-    incident: Incident, region: str | None, moments: Sequence[Moment], now_s: float
+    incident: Incident,
+    region: str | None,
+    moments: Sequence[Moment],
+    now_s: float,
+    *,
+    is_lost: bool,
 ) -> Iterator[Milestone]:
     from_s, to_s = incident.from_unix_s, incident.to_unix_s or now_s
+    if is_lost:
+        yield _never_arrived(region, from_s, to_s)
     # A sample has the requests of the seconds before it.
     first, last = (
         bisect(moments, at_s, key=lambda moment: moment.at_s)
@@ -152,15 +165,24 @@ def _impact(
         yield Milestone("impact", text, failure.from_unix_s)
     if omitted := failures[FAILURES_MAX:]:
         yield Milestone("impact", f"also {some_names({one.service for one in omitted})}")
-    if not traffic.failures:
+    elsewhere = {failure.region for one in during for failure in one.failures}
+    if not traffic.failures and (elsewhere or not is_lost):
         text = "the measured error rate was normal"
-        if elsewhere := {failure.region for one in during for failure in one.failures}:
+        if elsewhere:
             text = f"errors were measured only in {some_names(elsewhere)}"
         yield Milestone("impact", f"{text}; failed connections and delays aren't counted")
     (first_s, last_s), *later = traffic.counted
     if later or first_s - from_s > GAP_S or to_s - last_s > GAP_S:
         counted_s = sum(end - start for start, end in traffic.counted)
         yield Milestone("impact", f"this covers only {rough_duration(counted_s)} of the incident")
+
+
+def _never_arrived(region: str | None, from_s: float, to_s: float) -> Milestone:
+    begin, end = (
+        f"{datetime.fromtimestamp(at_s, UTC):%Y-%m-%dT%H:%MZ}" for at_s in (from_s, to_s + 60)
+    )
+    text = f"requests that never reached {region or 'the region'} aren't counted here"
+    return Milestone("impact", f"{text}; `gslb report --from {begin} --to {end}` estimates them")
 
 
 def _by_service(failures: Sequence[ServiceImpact]) -> list[ServiceImpact]:
