@@ -14,6 +14,7 @@ from tests.unit.control.status.history.spillover_events import (
     move,
     problem,
     traffic,
+    weight,
 )
 
 
@@ -162,3 +163,18 @@ def test_clients_of_another_region_do_not_return_to_one_that_fails():
     drained = move(150, "us", "eu")
     _, others = find_incidents(PERIODS, [*SPILLOVER[:4], drained], 0, 999)
     assert others == [drained]
+
+
+@pytest.mark.parametrize("rule", ["region_down", "region_degraded"])
+def test_a_failing_region_has_the_move_of_its_clients_to_one_that_is_recovering(rule):
+    failure = problem(rule, "page", 250, region="us")
+    events = [weight(200, "www", "kept"), move(252, "us", "eu")]
+    (_, incident), _ = find_incidents([*PERIODS, failure], events, 0, 999)
+    assert [line.text for line in incident.summary if line.phase == "move"] == ["to eu"]
+
+
+def test_a_return_stays_one_although_the_other_region_fails_soon_afterwards():
+    failure = problem("region_down", "page", 250, region="us")
+    events = [weight(200, "www", "kept"), move(240, "us", "eu")]
+    (_, incident), others = find_incidents([*PERIODS, failure], events, 0, 999)
+    assert incident.steps == others == []
