@@ -372,7 +372,14 @@ def _owner(event: EventResponse, worst_first: Sequence[_Course]) -> _Course | No
             and (one.returned_at is not None or one.to_s <= event.at)
         ]
         leaving = [one for one in worst_first if one.explains(source, event.at)]
-        candidates = returning + leaving or candidates
+        # If their own region fails now, that has moved them, wherever they go.
+        failing = [
+            one
+            for one in leaving
+            if one.traits.moves_clients and one.returned_at is None
+            if one.from_s <= event.at <= one.to_s
+        ]
+        candidates = failing or returning + leaving or candidates
     # One that lasts comes before one that has just ended.
     return min(candidates, key=lambda one: one.to_s < event.at, default=None)
 
