@@ -63,7 +63,7 @@ class OverrideApi(Component):
         evidence: Knows more about these requests. Without it, `failing` alone decides, at once.
     """
 
-    def __init__(  # noqa: PLR0913
+    def __init__(  # noqa: PLR0913 - each is a source of evidence
         self,
         context: NodeContext,
         plans: Plans,

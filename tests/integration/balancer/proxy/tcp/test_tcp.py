@@ -722,6 +722,7 @@ async def test_a_connection_is_logged_when_it_ends(start, server, refusing_port,
         "pool": "web",
         "server": "web-2",
         "tries": 2,
+        "region": "eu-west",
         "reason": "client_closed",
     }
 
