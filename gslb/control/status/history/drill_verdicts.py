@@ -3,9 +3,7 @@
 import logging
 import math
 from collections.abc import Collection
-from typing import Annotated, Any
-
-from annotated_types import Ge, Le
+from typing import Any
 
 from gslb.admin.handlers import Operations
 from gslb.common.events import emit
@@ -21,21 +19,12 @@ from gslb.control.status.history.models import (
 )
 from gslb.errors import ChangeRefused, UnknownName
 from gslb.model.identifiers import region_of_node
-from gslb.model.keys import doc
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 
 KIND = "drill"
 
 log = logging.getLogger("gslb.history")
-
-
-class TimedVerdictRequest(DrillVerdictRequest):
-    """The result of a live drill, with its recovery time."""
-
-    recovery_s: Annotated[
-        float | None, Ge(0), Le(86_400), doc("how long clients took to follow DNS, if measured")
-    ] = None
 
 
 def recovery_of(event: EventResponse) -> float | None:
@@ -78,7 +67,7 @@ class DrillVerdictApi(Component):
         drills = await last_drills(self._history, self._plans.config.regions, math.inf)
         return DrillVerdictsResponse(drills)
 
-    def _preview(self, body: TimedVerdictRequest) -> PastDrill:
+    def _preview(self, body: DrillVerdictRequest) -> PastDrill:
         if self._context.role != "edge":
             raise ChangeRefused("only an edge records the verdict of a drill", 404, "region")
         regions = self._plans.config.regions
@@ -92,7 +81,7 @@ class DrillVerdictApi(Component):
             at_unix_s=self._context.unix_s(),
         )
 
-    def _record(self, body: TimedVerdictRequest) -> PastDrill:
+    def _record(self, body: DrillVerdictRequest) -> PastDrill:
         drill = self._preview(body)
         text = f"{drill.verdict}: drill of {drill.region}"
         details: dict[str, Any] = {"author": drill.author, "reason": drill.reason}

@@ -131,6 +131,9 @@ class DrillVerdictRequest(StrictModel):
     verdict: Annotated[Verdict, doc("the result")]
     reason: Annotated[str, MaxLen(TEXT_MAX), doc("shown with the verdict")] = ""
     author: Annotated[str, MaxLen(TEXT_MAX), doc("the author, if the token doesn't name one")] = ""
+    recovery_s: Annotated[
+        float | None, Ge(0), Le(86_400), doc("how long clients took to follow DNS, if measured")
+    ] = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
