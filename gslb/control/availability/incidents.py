@@ -7,11 +7,12 @@ from collections.abc import Iterable, Sequence
 from itertools import groupby
 from operator import itemgetter
 
+from gslb.common.json_documents import json_fields
 from gslb.config.schema.alerts import traits_of
 from gslb.control.availability.models import ReportedDrill, ReportedIncident
 from gslb.control.availability.report import Minutes
 from gslb.control.availability.sums import MINUTE_S, Estimate, Period, extend, start_of
-from gslb.control.status.history.drill_verdicts import recovery_of
+from gslb.control.status.history.drill_verdicts import past_drill, recovery_of
 from gslb.control.status.history.incidents import Incidents
 from gslb.control.status.history.models import EventResponse, Incident, PastOverride, PastProblem
 from gslb.model.identifiers import region_of_node
@@ -101,14 +102,7 @@ def with_costs(
 def drills_of(events: Iterable[EventResponse]) -> list[ReportedDrill]:
     """Return the drills of these verdicts, oldest first. Only an edge can record one."""
     return [
-        ReportedDrill(
-            region=event.subject,
-            verdict=event.state,
-            reason=event.details.get("reason", ""),
-            author=event.author,
-            at_unix_s=event.at,
-            recovery_s=recovery_of(event),
-        )
+        ReportedDrill(**json_fields(past_drill(event)), recovery_s=recovery_of(event))
         for event in sorted(events, key=lambda event: event.at)
         if not region_of_node(event.node)
     ]

@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Annotated
 
 from gslb.admin.request_schema import QueryModel
+from gslb.control.status.history.models import PastDrill
 from gslb.control.status.history.period import period
 from gslb.errors import GslbError
 from gslb.model.alerts import AlertLevel
@@ -102,14 +103,9 @@ class ReportedIncident:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ReportedDrill:
+class ReportedDrill(PastDrill):
     """A live drill."""
 
-    region: str
-    verdict: Annotated[str, doc("`passed`, `failed` or `inconclusive`")]
-    reason: str
-    author: str
-    at_unix_s: float
     recovery_s: Annotated[
         float | None, doc("from the change of DNS until 90 % of the requests went elsewhere")
     ]

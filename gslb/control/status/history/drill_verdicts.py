@@ -27,6 +27,17 @@ KIND = "drill"
 log = logging.getLogger("gslb.history")
 
 
+def past_drill(event: EventResponse) -> PastDrill:
+    """Return the drill whose verdict an event records."""
+    return PastDrill(
+        region=event.subject,
+        verdict=event.state,
+        reason=event.details.get("reason", ""),
+        author=event.author,
+        at_unix_s=event.at,
+    )
+
+
 def recovery_of(event: EventResponse) -> float | None:
     """Return the recovery time in the event of a verdict. Its details can only be texts."""
     text = event.details.get("recovery_s", "")
@@ -40,13 +51,7 @@ async def last_drills(history: History, regions: Collection[str], to_s: float) -
         # Any node can share events, but a region must not judge another one.
         is_from_edge = not region_of_node(event.node)
         if is_from_edge and event.subject in regions and event.subject not in drills:
-            drills[event.subject] = PastDrill(
-                region=event.subject,
-                verdict=event.state,
-                reason=event.details.get("reason", ""),
-                author=event.author,
-                at_unix_s=event.at,
-            )
+            drills[event.subject] = past_drill(event)
     return list(drills.values())
 
 
