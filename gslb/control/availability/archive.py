@@ -6,7 +6,7 @@ The database has its own thread. While the disk is full, the newest records wait
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -20,7 +20,6 @@ from gslb.control.availability.sums import (
     CURRENT_SUMS,
     EARLIER_SUMS,
     MINUTE_S,
-    Estimate,
     HourSums,
     NodeSums,
     Page,
@@ -101,7 +100,9 @@ class AvailabilityArchive(Component):
             self._keep(self._context.node, sums)
         records, estimates = dict(self._unsaved), dict(self._outages.unsaved)
         with contextlib.suppress(DatabaseUnavailable):
-            await self._add(records.values(), estimates.values(), is_copy=False)
+            await self.in_thread(
+                self.database.add, records.values(), estimates.values(), self._services
+            )
             # More may have arrived in the meantime.
             self._unsaved = _without(self._unsaved, records)
             self._outages.unsaved = _without(self._outages.unsaved, estimates)
@@ -111,13 +112,8 @@ class AvailabilityArchive(Component):
 
     async def add_copies(self, page: Page) -> None:
         """Store the records of another edge, or raise `DatabaseUnavailable`."""
-        await self._add(page.sums, page.estimates, is_copy=True)
-
-    async def _add(
-        self, records: Iterable[NodeSums], estimates: Iterable[Estimate], *, is_copy: bool
-    ) -> None:
-        add = partial(self.database.add, is_copy=is_copy)
-        await self.in_thread(add, records, estimates, self._services)
+        add = partial(self.database.add, is_copy=True)
+        await self.in_thread(add, page.sums, page.estimates, self._services)
 
     async def in_thread[T](self, work: Callable[..., T], *args: Any) -> T:
         """Call a method of the database. A failure is logged once, and a damaged file set aside."""

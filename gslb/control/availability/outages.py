@@ -83,7 +83,7 @@ class Outages:
                 counts[service] += share * count
 
     def begin(
-        self, region: str, from_s: float, now_s: float, hourly: ByService, *, is_new: bool = True
+        self, region: str, from_s: float, now_s: float, hourly: ByService, *, is_new: bool
     ) -> None:
         """Begin an outage. `hourly` has the region's mean rates, for rarely used services.
 

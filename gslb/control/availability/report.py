@@ -36,8 +36,8 @@ class ServiceTerms(NamedTuple):
     """What the configuration says about a service."""
 
     regions: Collection[str]
-    objective: float | None = None
-    ttl_s: float = 0.0
+    objective: float | None
+    ttl_s: float
 
 
 def confirmed(stored: Stored, minutes: Minutes) -> Stored:

@@ -22,7 +22,7 @@ def missing(rates_at, down, *, regions=("a", "b"), in_dns=False, hourly=None):
         now_s = START_S + at_s
         for region, end_s in down.items():
             if at_s == 0:
-                outages.begin(region, now_s, now_s, hourly or {})
+                outages.begin(region, now_s, now_s, hourly or {}, is_new=True)
             elif at_s == end_s:
                 outages.end(region, now_s)
             elif in_dns and region in outages.lasting:
@@ -128,6 +128,6 @@ def test_an_estimate_without_a_basis_is_incomplete(before, rates, is_new, is_com
 def test_one_step_of_traffic_is_no_basis_for_an_estimate():
     outages = Outages()
     outages.count("a", START_S - 10, START_S, {WWW: 36})
-    outages.begin("a", START_S + 9, START_S + 9, {})
+    outages.begin("a", START_S + 9, START_S + 9, {}, is_new=True)
     [estimate] = outages.estimates({WWW: Steering("a", ttl_s=10)}, START_S + 25)
     assert not estimate.is_complete

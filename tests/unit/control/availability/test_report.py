@@ -46,7 +46,7 @@ def record(node, from_s, to_s, *counts):
 
 def report_of(database, from_s=0, to_s=HOUR_S, objective=None):
     period = JANUARY_S + from_s, JANUARY_S + to_s
-    services = {WWW: ServiceTerms(["a"], objective)}
+    services = {WWW: ServiceTerms(["a"], objective, 0.0)}
     return build_report(database.read(*period), period, services, None, "edge-1")
 
 
