@@ -214,6 +214,8 @@ class StatusScreen:
             until = override.until_unix_s
             if until is None:
                 text += ", without expiry"
+            elif until < self._cluster.at and override.action == "maintenance":
+                text += ", overdue"
             else:
                 text += f", for another {rough_duration(until - self._cluster.at)}"
             if override.health:

@@ -79,7 +79,7 @@ def test_the_commands_of_the_guide_start_list_and_end_a_maintenance(new_cluster)
     preview, begins, lists, ends = (
         shlex.split(line, comments=True) for line in re.findall(r"^gslb (.*)", GUIDE, re.MULTILINE)
     )
-    assert "You may stop the servers of dublin/web and virginia/web" in cluster.output(*preview)
+    assert "You may stop the servers of dublin/web, virginia/web" in cluster.output(*preview)
     assert not shows_page(cluster)
 
     assert "All nodes have confirmed" in cluster.output(*begins)
@@ -92,10 +92,13 @@ def test_the_commands_of_the_guide_start_list_and_end_a_maintenance(new_cluster)
     assert cluster.metric(f'gslb_maintenance_responses_total{{service="{NEAREST}"}}', "dublin") == 1
     assert "an override is active" in cluster.gslb("drill", "--live", "dublin").output
 
+    begin(cluster, "2h")
+    assert "new schema" in cluster.output(*lists)
+
     cluster.output(*ends)
     assert [cluster.get(region).status for region in REGIONS] == [200, 200]
-    [past] = run_json(cluster, "history")["overrides"]
-    assert (past["action"], past["reason"]) == ("maintenance", "new schema")
+    past = run_json(cluster, "history")["overrides"]
+    assert [(one["action"], one["reason"]) for one in past] == [("maintenance", "new schema")] * 2
 
 
 def test_stopped_servers_begin_no_hold_and_prolong_the_maintenance(new_cluster):
@@ -108,6 +111,7 @@ def test_stopped_servers_begin_no_hold_and_prolong_the_maintenance(new_cluster):
 
     keeps_its_clients(cluster, 8)
     assert pages(cluster) == {"service_down"}
+    assert ", overdue" in " ".join(cluster.gslb("status").output.split())
     assert cluster.get("virginia").headers["retry-after"] == "60"
     cluster.kill("dublin")  # as in `gslb restart`
     cluster.start("dublin")
@@ -116,6 +120,8 @@ def test_stopped_servers_begin_no_hold_and_prolong_the_maintenance(new_cluster):
 
     cluster.start("dublin-web-1")
     cluster.until(lambda: not overrides(cluster) and cluster.get("dublin").status == 200, 15)
+    past, *_ = run_json(cluster, "history")["overrides"]
+    assert past["to_unix_s"] - past["from_unix_s"] > 42
     cluster.kill("dublin-web-1")  # this is an outage again
     cluster.until(lambda: cluster.resolve() == ["virginia"], DOWN_S + DECIDED_S)
     assert cluster.get("virginia").status == 200
@@ -161,7 +167,7 @@ def test_a_pool_that_another_service_shares_still_fails_over_and_pages(new_clust
     cluster = new_pair(new_cluster)
     cluster.file("gslb.yaml").update("services", **{API: {"regions": [*REGIONS]}})
     settle(cluster)
-    assert f"Keep dublin/web and virginia/web running: also used by {API}" in begin(cluster)
+    assert f"Keep dublin/web, virginia/web running: also used by {API}" in begin(cluster)
     assert cluster.get("dublin", host=API).status == 200
     cluster.kill("dublin-web-1")
     cluster.until(lambda: cluster.resolve(API) == ["virginia"] and pages(cluster), DOWN_S + 10)

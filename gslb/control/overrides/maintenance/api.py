@@ -88,10 +88,11 @@ class MaintenanceApi(Component):
 
     async def _record(self, body: MaintenanceRequest, names: Sequence[str]) -> None:
         now_ms = self._context.now_ms()
+        reasons = {name: one.reason for name, one in self._control.overrides.maintenance().items()}
         self._control.apply_maintenance(
             Maintenance(
                 target=service_key(name, "*"),
-                reason=body.reason,
+                reason=body.reason or reasons.get(name, ""),
                 author=body.author[:TEXT_MAX] or "anonymous",
                 stamp=self._control.overrides.tick(now_ms),
                 since_ms=now_ms,

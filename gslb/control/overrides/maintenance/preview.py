@@ -2,7 +2,7 @@
 
 import shlex
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
@@ -109,6 +109,11 @@ def _region_effects(
         yield Effect("warning", text)
 
 
+def _every(pools: Iterable[str]) -> str:
+    """List all of them: the operator stops servers by this list."""
+    return ", ".join(sorted(pools))
+
+
 def _pool_effects(
     names: AbstractSet[str], running: AbstractSet[str], users: PoolUsers
 ) -> Iterator[Effect]:
@@ -121,11 +126,11 @@ def _pool_effects(
         elif not own.isdisjoint(names):
             shared[some_names(own - closed)].append(f"{region}/{pool}")
     for others, pools in sorted(shared.items())[: SHARED_MAX - 1]:
-        yield Effect("danger", f"Keep {some_names(pools)} running: also used by {others}.")
+        yield Effect("danger", f"Keep {_every(pools)} running: also used by {others}.")
     if rest := [pool for _, pools in sorted(shared.items())[SHARED_MAX - 1 :] for pool in pools]:
-        yield Effect("danger", f"Keep {some_names(rest)} running: also used by other services.")
+        yield Effect("danger", f"Keep {_every(rest)} running: also used by other services.")
     if covered:
-        text = f"You may stop the servers of {some_names(covered)}: nobody is moved or paged."
+        text = f"You may stop the servers of {_every(covered)}: nobody is moved or paged."
         yield Effect("ok", text)
         yield Effect(
             "note", "If they are still down at the end, the page stays, and you are paged."

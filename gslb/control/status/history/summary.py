@@ -134,7 +134,8 @@ def past_overrides(
             author=event.author,
             reason=event.details.get("reason", ""),
             from_unix_s=at_s,
-            to_unix_s=detail_unix_s(event, "until"),
+            # A maintenance outlasts its planned end until its servers are back.
+            to_unix_s=None if event.state == "maintenance" else detail_unix_s(event, "until"),
         )
         if key in latest:
             index = latest[key]
