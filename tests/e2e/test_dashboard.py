@@ -254,7 +254,7 @@ async def test_a_server_is_drained_at_an_edge(demo, browser):
     async with opened(browser, demo[1]) as page:
         await page.show("servers/us-east%2Fweb%2Fweb-2")
         await page.shows("1 of 9 servers match")
-        await page.browser.look("document.querySelector('#main a[href*=overrides]').click()")
+        await page.browser.look("document.querySelector('#main a[href*=drain]').click()")
         assert "can't be set" not in await page.shows("Preview")
         await page.click("Drain us-east/web/web-2")
         await page.shows("The override is active")

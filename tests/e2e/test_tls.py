@@ -450,8 +450,8 @@ def test_a_certificate_that_ends_soon_is_one_alert_with_all_who_use_it(secure):
     users = "checked/door", f"127.0.0.1:{secure.ports['tls']}"
     until(lambda: all(user in " ".join(texts()) for user in users), 15, "both users")
     assert len(texts()) == 1
-    port = secure.box.admin_port("eu-west")
-    text = str(get(f"http://127.0.0.1:{port}/metrics").body, "utf-8")
-    series = 'gslb_checked_certificate_expiry_seconds{target="checked/door"} '
-    shown = next(one for one in text.splitlines() if one.startswith(series))
-    assert 80 * 86_400 < float(shown.split()[1]) < 90 * 86_400
+    # After a restart by another test, the alert is back before the first check.
+    series = 'gslb_checked_certificate_expiry_seconds{target="checked/door"}'
+    metrics = f"{secure.box.admin_url('eu-west')}/metrics"
+    until(lambda: series.encode() in get(metrics).body, 15, "the check's metric")
+    assert 80 * 86_400 < secure.box.metric(series) < 90 * 86_400
