@@ -27,7 +27,8 @@ import { reportView } from "/page/report.js";
 
 // By the first segment of the URL fragment. `render` takes the other segments, and returns the
 // content. A view is rendered again after `refresh_ms`, and unless it `isCostly`, at once when
-// clients move. A view without `refresh_ms` only changes through its `onClusterUpdate`.
+// clients move. A view without `refresh_ms` only changes through its `onClusterUpdate`. One without a
+// `title` isn't in the header.
 const VIEWS = {
   overview: overviewView,
   service: serviceView,
@@ -108,9 +109,9 @@ function searchField() {
 }
 
 function createHeader() {
-  const links = Object.entries(VIEWS).map(([name, view]) =>
-    h("a", { href: `#${name}` }, view.title),
-  );
+  const links = Object.entries(VIEWS)
+    .filter(([, view]) => view.title)
+    .map(([name, view]) => h("a", { href: `#${name}` }, view.title));
   const header = document.getElementById("head");
   header.replaceChildren(
     h("a.brand", { href: "#overview" }, "gslb"),

@@ -135,4 +135,4 @@ function onClusterUpdate() {
   if (list && !current.isEqualNode(list.firstChild)) list.replaceChildren(current);
 }
 
-export const maintenanceView = { title: "Maintenance", render, onClusterUpdate };
+export const maintenanceView = { render, onClusterUpdate };
