@@ -124,17 +124,16 @@ def test_the_errors_of_an_outage_do_not_page_after_its_end(new_cluster):
     assert not cluster.notified("error_rate")
 
 
-def test_a_bad_deploy_is_named_and_its_servers_are_listed_only_in_their_own_region(new_cluster):
-    """The admin address of all regions is 127.0.0.1:9471, as by default."""
+def test_all_nodes_name_a_bad_deploy_and_the_command_that_moves_its_clients(new_cluster):
     cluster = started(new_cluster)
     for server in cluster.topology.servers_of("dublin"):
         cluster.servers[server].status = 500
     send_requests(cluster, lambda: shown(cluster, "error_rate", on="virginia"))
-    assert "dublin-web-1" in run(cluster, shown(cluster, "error_rate", "dublin"), on="dublin")
-    for node in ("edge-1", "virginia"):
+    for node in ("dublin", "virginia", "edge-1"):
         problem = shown(cluster, "error_rate", node)
-        assert problem.component == "dublin/web"
-        assert "virginia-web" not in run(cluster, problem, on=node)
+        assert (problem.component, problem.command) == ("dublin/web", "gslb drain dublin")
+    run(cluster, problem)
+    assert cluster.resolve() == ["virginia"]
 
 
 def test_the_command_for_a_dead_server_that_is_forced_up_ends_the_override(new_cluster):
