@@ -238,6 +238,8 @@ class Recorder:
         cluster = self._cluster
         hosts = "--edge 192.0.2.53 --region Frankfurt 192.0.2.80 127.0.0.1:8000"
         self._run("init", f"new --domain app.{ZONE} {hosts} --agree-to-terms")
+        with contextlib.chdir("new"):
+            self._run("generate prometheus")
         self._run("generate token", "grace")
         self._run("generate keys", "--config config")
         Path("empty").mkdir()
