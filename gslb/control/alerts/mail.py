@@ -53,7 +53,7 @@ class _TlsClient(_Client, smtplib.SMTP_SSL):
     pass
 
 
-class Session:
+class MailSession:
     """One connection to a mail server. `send` blocks, and another thread may call `abort`."""
 
     def __init__(self, settings: EmailSection, ca: str | None) -> None:

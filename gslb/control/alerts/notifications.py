@@ -311,7 +311,7 @@ class AlertReceiver:
         """Mail a notification to the `deferred` recipients, or else to all."""
         recipients = deferred or settings.to
         identity = self._mail_identity(notification.alerts, is_deferred=bool(deferred))
-        session = mail.Session(settings, self.settings.ca)
+        session = mail.MailSession(settings, self.settings.ca)
         loop = asyncio.get_running_loop()
         timer = loop.call_later(SLOW_MAIL_S, self._report_slow_mail, settings, time.monotonic())
         try:

@@ -60,7 +60,7 @@ class OverrideApi(Component):
             override from this node wouldn't reach them.
         server_tables: Fetches the tables of a region's nodes, which may take some seconds.
         failing: Returns what the regions report about their requests: see `WhatIf.failing`.
-        evidence: Knows more about these requests.
+        evidence: Knows more about these requests. Without it, `failing` alone decides, at once.
     """
 
     def __init__(  # noqa: PLR0913 - each is a source of evidence
@@ -76,7 +76,7 @@ class OverrideApi(Component):
         remote_servers: Callable[[], Sequence[str] | None],
         server_tables: Callable[[str], Awaitable[Mapping[str, ServerRows]]],
         failing: Callable[..., FailingServices],
-        evidence: RequestEvidence,
+        evidence: RequestEvidence | None = None,
     ) -> None:
         self._context = context
         self._plans = plans
@@ -141,7 +141,7 @@ class OverrideApi(Component):
         region = OverrideTarget.parse(body.target).region
         is_exempt = body.break_glass or body.lease or body.is_removal or failing.get(region)
         others = {name for name in failing if not matches(region, name)}
-        if is_exempt or not others:
+        if self._evidence is None or is_exempt or not others:
             return
         request, servers = self._validate(body), self._outlook({})
         if self._violation(request, servers, self._leaders()):
@@ -152,7 +152,7 @@ class OverrideApi(Component):
 
     async def _earlier_failures(self, request: OverrideRequest) -> list[Effect]:
         """Say what was failing when the override was set that a request ends."""
-        if not request.is_removal or request.lease:
+        if self._evidence is None or not request.is_removal or request.lease:
             return []
         problems = await self._evidence.hidden_problems(request.target)
         return [*earlier_failure_effects(problems, self._context.unix_s())]
@@ -244,5 +244,7 @@ class OverrideApi(Component):
 
     def _risks(self, request: OverrideRequest, servers: ServerOutlook) -> RegionRisks:
         before, after = servers.predict(self._facts(), self._control.after(request).active)
-        failing = self._evidence.with_shared_pools(self._failing(), servers)
+        failing = self._failing()
+        if self._evidence is not None:
+            failing = self._evidence.with_shared_pools(failing, servers)
         return SafetyCheck(before, after.overrides, (), {}, failing, after.evidence).risks()

@@ -40,6 +40,7 @@ BOUNDED = {  # bytes that a parser has already bounded, or that are ours
     "secret", "server_tag", "session_id", "special", "tables", "upgrade", "url",
 }  # fmt: skip
 NOT_DRIVEN = {
+    "gslb.balancer.routing.route_fields._RouteFields.apply": "it only calls two driven ones",
     "gslb.control.dns.dnssec.combinations.partly_healthy_sets": "it reads our own zones",
     "gslb.control.dns.dnssec.rrsets.configured_addresses": "it reads our own zones",
     "gslb.control.dns.dnssec.validity.new_signature": "it reads four bytes of a digest",

@@ -61,6 +61,7 @@ from gslb.health.regions.region_view import RegionHealth
 from gslb.health.regions.targets import AddressSet, Reach, Targets
 from gslb.http import grpc
 from gslb.http.access_lines import AccessLines, Details
+from gslb.http.basic_auth import basic_credentials
 from gslb.http.chunked import (
     ChunkDecoder,
     ChunkedBody,
@@ -171,6 +172,7 @@ FOLLOWING_HOST = ServerConnections(
 
 
 def read_request(data: bytes) -> None:
+    basic_credentials(b"Basic " + data)
     """All that the proxy may do with the head of a request."""
     head = parse_request(data)
     if head is None:
@@ -232,6 +234,7 @@ def read_response(data: bytes) -> None:
         switch_head(head, b"websocket")
     sent = EDITS.apply_to_message(response_head(head, CHUNKED, close=False, date=b"today"))
     LocationRewrite("/app/*", "/").apply(sent, "host", ())
+    LocationRewrite("/app/*", "/").apply_to_cookies(sent)
     with_private_cookies(sent, b"Set-Cookie: a=b\r\n")
     CORS.apply(Request(b"GET", "eu", b"/", b"", b""), sent)
     location_path(sent)

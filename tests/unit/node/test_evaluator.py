@@ -167,7 +167,7 @@ async def test_a_preview_changes_nothing(new_edge):
 async def test_an_override_does_not_change_health(new_edge, action, report, health):
     with new_edge() as edge:
         edge.override("eu-west", action)
-        edge.reports["eu-west"] = "no_servers"
+        edge.reports["eu-west"] = report
         edge.run(10)
         assert edge.components.regions.health.by_checks("eu-west") == health
 

@@ -18,7 +18,7 @@ from gslb.model.identifiers import OverrideTarget
 _TAKING_OUT = frozenset({"drain", "down", "weight:0"})
 
 
-class Absence(NamedTuple):
+class ClientAbsence(NamedTuple):
     """One or more overrides of a target that have replaced each other. `to_s` may be infinite."""
 
     target: OverrideTarget
@@ -32,9 +32,9 @@ class Absence(NamedTuple):
         return region is not None and matches(self.target.region, region)
 
 
-def absences(overrides: Iterable[PastOverride]) -> list[Absence]:
+def absences(overrides: Iterable[PastOverride]) -> list[ClientAbsence]:
     """Return the absences in the order of their beginning, given overrides in that order."""
-    found: list[Absence] = []
+    found: list[ClientAbsence] = []
     latest: dict[str, int] = {}  # the index of each target's last one
     for override in overrides:
         if override.action not in _TAKING_OUT:
@@ -45,11 +45,13 @@ def absences(overrides: Iterable[PastOverride]) -> list[Absence]:
             found[index] = found[index]._replace(to_s=max(to_s, found[index].to_s))
         else:
             latest[override.target] = len(found)
-            found.append(Absence(OverrideTarget.parse(override.target), override.from_unix_s, to_s))
+            found.append(
+                ClientAbsence(OverrideTarget.parse(override.target), override.from_unix_s, to_s)
+            )
     return found
 
 
-def failures_before(absence: Absence, problems: Iterable[PastProblem]) -> list[PastProblem]:
+def failures_before(absence: ClientAbsence, problems: Iterable[PastProblem]) -> list[PastProblem]:
     """Return the problems that an absence has hidden, and whose repair no health check shows.
 
     A ticket for a region's errors doesn't count unless clients were moved: it may be a scanner's.

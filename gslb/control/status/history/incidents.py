@@ -19,7 +19,7 @@ from operator import attrgetter
 
 from gslb.config.schema.alerts import traits_of
 from gslb.control.problems.merge import Key
-from gslb.control.status.history.absences import Absence, absences
+from gslb.control.status.history.absences import ClientAbsence, absences
 from gslb.control.status.history.entries import SHARED_KINDS
 from gslb.control.status.history.milestones import milestones
 from gslb.control.status.history.models import EventResponse, Incident, PastOverride, PastProblem
@@ -69,7 +69,7 @@ class _Course:
         self.keys = {(self.worst.rule, self.worst.component)}
         self.from_s = periods[0].from_unix_s
         self.to_s = max(map(_end_s, periods))
-        self.absence: Absence | None = None
+        self.absence: ClientAbsence | None = None
         self.returned_at: float | None = None
         self._relapses: list[PastProblem] = []  # the first period after each absence
         self._events: list[EventResponse] = []
@@ -133,7 +133,7 @@ class _Course:
         self.keys |= later.keys
         self.to_s = max(self.to_s, later.to_s)
 
-    def find_absence(self, candidates: Sequence[Absence]) -> None:
+    def find_absence(self, candidates: Sequence[ClientAbsence]) -> None:
         """Set `absence` for the present end. The candidates are in the order of their beginning."""
         first, last = (
             bisect(candidates, at_s, key=attrgetter("from_s"))
@@ -324,7 +324,7 @@ def _courses(problems: Iterable[PastProblem]) -> list[_Course]:
     return [_Course(chain) for chain in chains]
 
 
-def _joined(courses: Iterable[_Course], all_absences: Sequence[Absence]) -> list[_Course]:
+def _joined(courses: Iterable[_Course], all_absences: Sequence[ClientAbsence]) -> list[_Course]:
     """Join the problems of a region that take over from each other. They come oldest first."""
     faults = []
     latest = defaultdict[str | None, deque[_Course]](lambda: deque(maxlen=CONTINUED_MAX))

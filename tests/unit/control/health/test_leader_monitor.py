@@ -3,7 +3,6 @@
 import time
 from dataclasses import replace
 from ipaddress import ip_address
-from types import SimpleNamespace
 
 import dns.message
 import dns.rcode
@@ -60,7 +59,6 @@ class Edge:
             remote_servers=list,
             server_tables=None,
             failing=lambda **_: {},
-            evidence=SimpleNamespace(with_shared_pools=lambda failing, _: failing),
         )
         for part in (regions, self.checks, self.leaders):
             part.configure(self.plan)

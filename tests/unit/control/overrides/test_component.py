@@ -2,7 +2,6 @@
 
 import time
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 
@@ -51,7 +50,6 @@ class Node:
             remote_servers=lambda: self.remote_servers,
             server_tables=None,
             failing=lambda **_: {},
-            evidence=SimpleNamespace(with_shared_pools=lambda failing, _: failing),
         )
 
     def _apply(self):
