@@ -43,6 +43,7 @@ class Aspect(StrEnum):
     FORGOTTEN = "forgotten"
     FLAPPING = "flapping"
     START = "start"
+    NAT = "NAT"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -57,9 +57,9 @@ def get(url, **headers):
         return response.read().decode()
 
 
-def nat_problems():
+def blames_nat(subject):
     problems = json.loads(get("http://127.0.0.1:9470/v1/cluster"))["problems"]
-    return [problem["text"] for problem in problems if "hairpinning" in problem["text"]]
+    return any(subject in one["text"] and "hairpinning" in one["text"] for one in problems)
 
 
 def test_a_node_reaches_its_own_host_or_names_nat_as_the_cause(tmp_path):
@@ -79,10 +79,8 @@ def test_a_node_reaches_its_own_host_or_names_nat_as_the_cause(tmp_path):
         with inside(network.namespace("host")):
             try:
                 # Only the first Redis can tell the edge that the hidden region runs.
-                until(lambda: len(nat_problems()) == 2, 60, "both problems")
-                of_region, of_store = sorted(nat_problems())
-                assert of_region.startswith("hidden has never answered edge-1")
-                assert f"{PUBLIC}:6380" in of_store
+                until(lambda: blames_nat("region hidden is down"), 60, "the region's problem")
+                until(lambda: blames_nat(f"{PUBLIC}:6380"), 60, "the store's problem")
                 assert get("http://127.0.0.1:8080/", Host="www.example.com") == "open"
                 metrics = get("http://127.0.0.1:9470/metrics")
                 assert 'gslb_health_checks_total{result="ok",target="open"}' in metrics

@@ -71,7 +71,7 @@ from gslb.model import (
     State,
     Status,
 )
-from gslb.model.problems import Problem, Subject
+from gslb.model.problems import Aspect, Problem, Subject
 from gslb.runtime.coalesced_call import CoalescedCall
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -572,7 +572,7 @@ class RegionMonitor(Component):
             for address in snapshot.plan.regions[name].ipv4:
                 if is_running and own in (address, None) and private_source(address):
                     headline = f"{name} has never answered {{nodes}} at {address}"
-                    subject = Subject(address=address)
+                    subject = Subject(region=name, address=address, aspect=Aspect.NAT)
                     yield Problem("health_uncertain", subject, headline, (HAIRPIN_REMEDY,))
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:

@@ -6,7 +6,7 @@ import pytest
 
 from gslb.control.problems.merge import ClusterProblem
 from gslb.control.problems.symptoms import link_symptoms, without_symptoms
-from gslb.model.problems import ProblemState
+from gslb.model.problems import Aspect, ProblemState, Subject
 from tests.support.control.problems import about
 
 REGIONS = ("eu", "us")
@@ -143,3 +143,12 @@ def test_what_fails_together_with_a_region_belongs_to_it(rule, subject, since_s,
     other = ClusterProblem(rule, about(subject), "page", since_s, "")
     linked = link_symptoms({loss.key: loss, other.key: other}, REGIONS, now_s)
     assert linked[other.key].symptom_of == (EU if is_symptom else None)
+
+
+@pytest.mark.parametrize("unix_s", [1.0, LATER_S])
+def test_the_page_of_a_region_that_nat_hides_names_that_cause(unix_s):
+    subject = Subject(region="eu", address="192.0.2.1", aspect=Aspect.NAT)
+    hint = ClusterProblem("health_uncertain", subject, "ticket", 0.0, "enable hairpinning")
+    problems = made((*EU, "page", "region eu is down")) | {hint.key: hint}
+    [found] = without_symptoms(link_symptoms(problems, REGIONS, unix_s))
+    assert found.text == "region eu is down: enable hairpinning"
