@@ -203,6 +203,7 @@ class Service:
             the primary lacks (steering/families.py). Empty unless it may have both families.
         aliases: Its public names, whose CNAMEs in other zones point here. DNS doesn't answer for
             them, so they are left out of ``repr``, from which a zone's serial is computed.
+        takes_domains: Whether it has `customer_domains`.
         takes_claims: Whether it has `from: kubernetes`.
         is_active_passive: Whether two regions must never serve it at once, because it has the
             policy `leader`, or a manual failback of its own or of a region. No weight splits it.
@@ -227,6 +228,7 @@ class Service:
     ipv4_only: tuple[str, ...] = ()
     standby_chains: tuple[tuple[Policy, ...], ...] = field(default=(), repr=False)
     aliases: tuple[str, ...] = field(default=(), repr=False)
+    takes_domains: bool = field(default=False, repr=False)
     takes_claims: bool = field(default=False, repr=False)
     is_active_passive: bool = field(default=False, repr=False)
     spillover: Spillover = field(default=Spillover.OUTAGE, repr=False)

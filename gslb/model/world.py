@@ -318,6 +318,7 @@ class Status:
         paused: The services whose new requests wait at this region node, because of `gslb pause`.
         maintenance: The services whose clients get the 503 page. Edges have this, too.
         maintenance_pools: The pools that serve only these. They count as healthy for the region.
+        challenges: The responses to HTTP challenges, by ``domain/token``. Edges have this, too.
         reconnects: The services whose clients should ask DNS again, if they have connected since
             this monotonic time. So should those of Hosts that name no service, from the earliest
             of these times. See control/overrides/client_return.py.
@@ -372,6 +373,7 @@ class Status:
     paused: Mapping[str, Pause] = field(default_factory=dict)
     maintenance: Mapping[str, MaintenancePage] = field(default_factory=dict)
     maintenance_pools: frozenset[str] = frozenset()
+    challenges: Mapping[str, str] = field(default_factory=dict)
     reconnects: Mapping[str, float] = field(default_factory=dict)
     drill: DrillStep | None = None
     passed_drills: frozenset[str] = frozenset()

@@ -22,6 +22,8 @@ from gslb.control.balancing.servers.api import ServersApi
 from gslb.control.balancing.sessions.component import SessionSync
 from gslb.control.certificates.acme.component import AutomaticCertificates
 from gslb.control.certificates.component import CertificateWatcher, files_in_use
+from gslb.control.domains.http_challenges import HttpChallenges
+from gslb.control.domains.store.component import DomainStore
 from gslb.control.cluster.nodes.component import NodeMonitor
 from gslb.control.cluster.nodes.host_resources import HostMonitor
 from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
@@ -259,6 +261,8 @@ class Components:
             # The certificates come before the probes, which use their keys.
             self.certificates,
             self.automatic_certificates,
+            self.domains,
+            self.http_challenges,
             passwords,
             self.regions.names,
             self.regions,
@@ -511,6 +515,10 @@ class Components:
         )
         self.automatic_certificates = AutomaticCertificates(
             context, plans, members, self.certificates, self.regions
+        )
+        self.domains = DomainStore(context, plans, members)
+        self.http_challenges = HttpChallenges(
+            context, plans, publisher, members, self.domains, evaluate
         )
         self.updates = UpdateControl(
             context, plans, publisher, evaluate, members, self.signing, self.reloads.outdated

@@ -222,6 +222,7 @@ class StatusEvaluator:
             | components.services.usable_addresses(),
             aliases=components.regions.names.aliases(),
             claims=overrides.claims(components.claims.names),
+            challenges=components.http_challenges.responses,
             spillover_key=plan.spillover_key,
         )
         if self._context.role != "region":

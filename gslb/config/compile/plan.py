@@ -375,6 +375,7 @@ def compile_service(
         close_on_failback=service.close_on_failback,
         tcp_pool=service.tcp_pool,
         aliases=service.aliases,
+        takes_domains=service.customer_domains,
         takes_claims=service.source is not None,
         is_active_passive=is_active_passive,
         spillover=Spillover.OFF if is_active_passive else Spillover(service.spillover),

@@ -232,6 +232,12 @@ class ServiceSection(Section):
             "belong to this service. `gslb zone delegation ZONE --verify` finds missing ones"
         ),
     )
+    customer_domains: bool = Field(
+        default=False,
+        description=(
+            "whether `gslb domains add` may give it more public names: see docs/howto/tenants.md"
+        ),
+    )
     source: Literal["kubernetes"] | None = Field(
         None,
         alias="from",

@@ -1,0 +1,1 @@
+"""Checks where each domain leads, and orders and renews its certificate. Only edges do this."""
