@@ -1,13 +1,15 @@
 """A CA for simulated clusters. It replaces gslb's ACME client, which has tests of its own.
 
 It validates a challenge as strictly as possible: from the answer until the result, every edge that
-is running must serve the TXT record. Like Google and step-ca, it binds an external key to one account.
+is running must serve the TXT record. For an HTTP challenge, it sends a request to every address that
+any edge gives to any city. Like Google and step-ca, it binds an external key to one account.
 """
 
+import asyncio
 import contextlib
 import socket
 import ssl
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 from cryptography import x509
@@ -25,8 +27,10 @@ from gslb.control.certificates.acme.models import (
 )
 from gslb.edge.dns.wire import TXT
 from tests.simulation.cluster import Cluster, address
+from tests.simulation.customer_dns import CustomerDns
 from tests.simulation.network import network
-from tests.simulation.processes import UNIX_TIME_AT_START_S, clock, current_process
+from tests.simulation.processes import UNIX_TIME_AT_START_S, Process, clock, current_process
+from tests.simulation.programs import HTTP_PORT
 from tests.simulation.trace import NEAREST
 from tests.support.config.config_file import parse
 from tests.support.repo.features import example
@@ -34,6 +38,8 @@ from tests.support.tls.certificates import Authority
 
 DAY_S = 86_400
 HTTPS_PORT = 443
+CAA_IDENTITY = "ca.test"
+REQUEST_MAX_S = 10.0
 AUTOMATIC = {"address": f"0.0.0.0:{HTTPS_PORT}"} | parse(example("Automatic certificates"))
 # OpenSSL reads the real clock. It accepts certificates whose validity covers these decades.
 DECADES_S = 40 * 365 * DAY_S
@@ -46,10 +52,13 @@ class Order:
     at_s: float
     serial: int = 0  # of its certificate, once that is issued
     is_answered: bool = False
+    token: str = ""  # of an HTTP challenge
+    validation: asyncio.Task[OrderError | None] | None = None
+    asked: list[str] = field(default_factory=list)  # the hosts that have answered that challenge
 
     @property
     def text(self) -> str:
-        return f"token-{self.at_s}"
+        return f"{self.token}.{self.edge:_<43}" if self.token else f"token-{self.at_s}"
 
 
 class SimulatedCa:
@@ -68,6 +77,8 @@ class SimulatedCa:
         polls: What it answers to the next polls of an order, by name.
         registrations: The edge of each request for an account.
         bindings: The edge that has used an external key, by its ID.
+        dns: Where it looks up the names of HTTP challenges. `add_customer_dns` sets it.
+        failed_validations: The error of each HTTP challenge that has failed.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -86,6 +97,8 @@ class SimulatedCa:
         self.polls: dict[str, list[OrderProgress | OrderError]] = {}
         self.registrations: list[str] = []
         self.bindings: dict[str, str] = {}
+        self.dns: CustomerDns | None = None
+        self.failed_validations: list[OrderError] = []
         issuer.connect = lambda settings, _: _Session(self, settings)
 
     @property
@@ -112,6 +125,43 @@ class SimulatedCa:
             if not any(rdata in rdatas for _, rdatas in rrsets):
                 lacking.append(edge)
         return lacking
+
+    def add_customer_dns(self) -> CustomerDns:
+        """Add a resolver with the records of customers, for the nodes and for this CA."""
+        self.dns = self.cluster.add("customer-dns", lambda host: CustomerDns(host, self.cluster))
+        self.cluster.file("gslb.yaml").update("probe", resolvers=[self.dns.host.address])
+        network.add_host("ca")
+        return self.dns
+
+    async def validate(self, order: Order) -> OrderError | None:
+        """Validate an HTTP challenge. Return the error, if there is one."""
+        try:
+            addresses = await self.dns.addresses_everywhere(order.name)
+            if not addresses:
+                raise _refusal("dns", f"no valid A records found for {order.name}")
+            for host_address in addresses:
+                await self._request_challenge(order, host_address)
+            if not self.dns.allows(order.name, CAA_IDENTITY):
+                raise _refusal("caa", f"a CAA record for {order.name} prevents issuance")
+        except OrderError as error:
+            self.failed_validations.append(error)
+            return error
+        return None
+
+    async def _request_challenge(self, order: Order, host_address: str) -> None:
+        head = f"GET /.well-known/acme-challenge/{order.token} HTTP/1.1\r\nHost: {order.name}\r\n"
+        try:
+            async with asyncio.timeout(REQUEST_MAX_S):
+                reader, writer = await asyncio.open_connection(host_address, HTTP_PORT)
+                with contextlib.closing(writer):
+                    writer.write(f"{head}Connection: close\r\n\r\n".encode())
+                    response = (await reader.read()).decode()
+        except OSError as error:
+            raise _refusal("connection", f"{host_address}: {error!r}") from None
+        head, _, body = response.partition("\r\n\r\n")
+        if not head.startswith("HTTP/1.1 200") or body.rstrip() != order.text:
+            raise _refusal("unauthorized", f"{host_address}: invalid response: {head[:12]}")
+        order.asked.append(network.route(network.hosts["ca"], host_address).name)
 
     def issue(self, order: Order, request: bytes) -> str:
         key = x509.load_pem_x509_csr(request).public_key()
@@ -157,8 +207,14 @@ class SimulatedCa:
         self.cluster.file("gslb.yaml").update("probe", ca="root.pem")
 
 
+def _refusal(kind: str, detail: str) -> OrderError:
+    return OrderError(f'ca.test refuses: "{kind}: {detail}"', kind=kind)
+
+
 class _Session:
     """Has the methods of AcmeClient."""
+
+    caa_identities = (CAA_IDENTITY,)
 
     def __init__(self, ca: SimulatedCa, settings: AcmeSection) -> None:
         self._ca = ca
@@ -181,19 +237,28 @@ class _Session:
             raise AccountRefused("ca.test refuses: the key is bound", affects_all=True)
         self._has_account = True
 
-    def begin(self, name: str, replaced_chain: str) -> Order:
+    def begin(self, name: str, replaced_chain: str, *, by_http: bool = False) -> Order:
         assert self._has_account
         order = Order(self._edge, name, clock.elapsed_s)
+        if by_http:
+            order.token = f"token-{len(self._ca.orders):037}"
         self._ca.orders.append(order)
         if name in self._ca.refusals:
             raise self._ca.refusals[name]
         return order
 
     def advance(self, order: Order, request: bytes) -> OrderProgress:
-        assert self._ca.edges_without(order.text) == []
+        assert order.token or self._ca.edges_without(order.text) == []
         if not order.is_answered:
             order.is_answered = True
+            if order.token:
+                order.validation = Process(network.hosts["ca"]).start(self._ca.validate(order))
             return OrderProgress("", self._ca.validation_s)
+        if order.validation is not None:
+            if not order.validation.done():
+                return OrderProgress()
+            if error := order.validation.result():
+                raise error
         if not self._ca.polls.get(order.name):
             return OrderProgress(self._ca.issue(order, request))
         response = self._ca.polls[order.name].pop(0)

@@ -4,8 +4,10 @@ import asyncio
 import contextlib
 import random
 import socket
+from collections.abc import Sequence
 from typing import Any
 
+import dns.edns
 import dns.flags
 import dns.message
 import dns.name
@@ -80,11 +82,17 @@ class Witness(Program, asyncio.DatagramProtocol):
         return await self._ask(glue, name, kind)
 
     async def _ask(
-        self, servers: list[str], name: dns.name.Name, kind: int
+        self,
+        servers: list[str],
+        name: dns.name.Name,
+        kind: int,
+        options: Sequence[dns.edns.Option] = (),
     ) -> dns.message.Message | None:
         """Try the servers in a random order."""
         loop = asyncio.get_running_loop()
-        query = dns.message.make_query(name, kind, flags=0, use_edns=0, payload=1232, id=1)
+        query = dns.message.make_query(
+            name, kind, flags=0, use_edns=0, payload=1232, id=1, options=list(options)
+        )
         for server in self._random.sample(servers, len(servers)):
             with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as sock:
                 sock.setblocking(False)

@@ -24,6 +24,7 @@ class Pebble:
         faults: bool = False,
         mac_key: str = "",
         address: str = "127.0.0.1",
+        http_port: int = 1,
     ) -> None:
         """With `faults`, it rejects nonces and delays validations. `mac_key` is that of the account `kid-1`."""
         authority = Authority(folder)
@@ -42,7 +43,7 @@ class Pebble:
             "certificate": str(issued.certificate),
             "privateKey": str(issued.key),
             "certificateValidityPeriod": 90 * 86_400,
-            "httpPort": 1,
+            "httpPort": http_port,
             "tlsPort": 1,
         }
         if mac_key:

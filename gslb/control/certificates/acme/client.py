@@ -5,6 +5,7 @@ progress. Only edges with automatic certificates import this module.
 """
 
 import base64
+import re
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -28,6 +29,7 @@ from gslb.common.text import one_line, quoted
 from gslb.config.load import SECRET_BYTES_MAX, read_text
 from gslb.config.schema.acme import AcmeSection, is_mac_key
 from gslb.control.certificates.acme.models import (
+    TOKEN_PATTERN,
     AccountRefused,
     OrderError,
     OrderProgress,
@@ -40,6 +42,7 @@ RESPONSE_MAX_BYTES = 256 << 10
 NONCE_TRIES_MAX = 15  # the library makes two requests in each
 DETAIL_MAX = 200  # characters of the CA's explanation
 BRIEF_LIMIT_MAX_S = 600  # a limit on accounts that lasts longer counts as a refusal
+CAA_IDENTITIES_MAX = 32
 KEY_COMPROMISE = 1  # the reason for a revocation (RFC 5280 §5.3.1)
 # What the library raises for a response that doesn't have the expected form.
 _MALFORMED = (
@@ -131,13 +134,16 @@ class AcmeOrder:
 
     Attributes:
         url: Where it is polled.
-        text: The text of its TXT record; "" if none is needed.
+        text: The text of its TXT record, or the body of the response to its HTTP challenge; "" if
+            the CA needs no proof.
+        token: The last segment of the path of its HTTP challenge; "" if it has none.
         unanswered: Its challenge, if the next step is to answer that.
         is_answered: Whether the CA has confirmed an answer.
     """
 
     url: str
     text: str = ""
+    token: str = ""
     unanswered: messages.ChallengeBody | None = None
     is_answered: bool = False
 
@@ -157,6 +163,15 @@ class AcmeClient:
         with self._explained(affects_all=True):
             self._directory = client.ClientV2.get_directory(settings.directory, self._network)
         self._acme = client.ClientV2(self._directory, self._network)
+
+    @property
+    def caa_identities(self) -> tuple[str, ...]:
+        """The names by which CAA records allow this CA, in lower case; () if it doesn't say."""
+        names = self._directory.meta.caa_identities
+        if not isinstance(names, tuple):
+            return ()
+        hosts = (name.lower() for name in names[:CAA_IDENTITIES_MAX] if isinstance(name, str))
+        return tuple(host for host in hosts if re.fullmatch(r"[a-z0-9.-]{1,253}", host))
 
     def register(self, edge: str = "") -> None:
         """Create the account of this key, or find it. Raises AccountRefused if the CA objects."""
@@ -210,24 +225,38 @@ class AcmeClient:
 
     # Orders
 
-    def begin(self, name: str, replaced_chain: str) -> AcmeOrder:
-        """Create an order. The CA may reuse an authorization that is valid or being validated."""
+    def begin(self, name: str, replaced_chain: str, *, by_http: bool = False) -> AcmeOrder:
+        """Create an order. The CA may reuse an authorization that is valid or being validated.
+
+        Args:
+            name: The only name of the certificate.
+            replaced_chain: The certificate that it renews; "" for none.
+            by_http: Whether to use the HTTP challenge (RFC 8555 §8.3) instead of that of DNS.
+        """
         with self._explained():
             response = self._new_order(name, replaced_chain)
             order = AcmeOrder(response.headers["Location"])
-            authorization = self._authorization(messages.Order.from_json(response.json()))
+            [url] = messages.Order.from_json(response.json()).authorizations
+            document = self._post(url).json()
+            authorization = messages.Authorization.from_json(document)
             if authorization.status != messages.STATUS_VALID:
-                challenge = self._dns_challenge(authorization)
-                order.text = challenge.chall.validation(self._key())
+                challenge = self._challenge(authorization, by_http=by_http)
+                if by_http:
+                    order.token = _http_token(document)
+                    order.text = f"{order.token}.{_base64(self._key().thumbprint())}"
+                else:
+                    order.text = challenge.chall.validation(self._key())
                 if challenge.status == messages.STATUS_PENDING:
                     order.unanswered = challenge
         return order
 
-    def _dns_challenge(self, authorization: messages.Authorization) -> messages.ChallengeBody:
+    def _challenge(
+        self, authorization: messages.Authorization, *, by_http: bool
+    ) -> messages.ChallengeBody:
         for challenge in authorization.challenges:
-            if isinstance(challenge.chall, challenges.DNS01):
+            if isinstance(challenge.chall, challenges.HTTP01 if by_http else challenges.DNS01):
                 return challenge
-        raise OrderError(f"{self._host} offers no DNS challenge")
+        raise OrderError(f"{self._host} offers no {'HTTP' if by_http else 'DNS'} challenge")
 
     def _new_order(self, name: str, replaced_chain: str) -> requests.Response:
         identifier = messages.Identifier(typ=messages.IDENTIFIER_FQDN, value=name)
@@ -244,7 +273,7 @@ class AcmeClient:
         return self._post(url, order)
 
     def advance(self, order: AcmeOrder, request: bytes) -> OrderProgress:
-        """Take the next step of an order, once the TXT record is served.
+        """Take the next step of an order, once its challenge is served.
 
         After a failure, the next call asks for the state, since the CA may have got the request.
 
@@ -287,7 +316,7 @@ class AcmeClient:
         retry_after_s = max(retry_after_s, self._network.retry_after_s)
         if authorization.status != messages.STATUS_PENDING:
             return OrderProgress("", retry_after_s)
-        challenge = self._dns_challenge(authorization)
+        challenge = self._challenge(authorization, by_http=bool(order.token))
         if challenge.status == messages.STATUS_PENDING and (
             challenge.error or not order.is_answered
         ):
@@ -331,7 +360,7 @@ class AcmeClient:
             return ""
         serial = leaf.serial_number.to_bytes(leaf.serial_number.bit_length() // 8 + 1, signed=True)
         parts = (authority.key_identifier or b"", serial)
-        return ".".join(base64.urlsafe_b64encode(part).decode().rstrip("=") for part in parts)
+        return ".".join(map(_base64, parts))
 
     def revoke(self, chain: str, key: str) -> None:
         """Revoke a certificate whose key has leaked.
@@ -387,6 +416,7 @@ class AcmeClient:
                 retry_after_s,
                 affects_all=affects_all or is_down,
                 is_temporary=is_down or (is_limited and retry_after_s > 0),
+                kind=_kind(error) if isinstance(error, messages.Error) else "",
             ) from error
 
 
@@ -398,6 +428,27 @@ def _read_mac_key(path: str) -> str:
     if not is_mac_key(key):
         raise AccountRefused(f"acme.edge_accounts: {path} has no key in Base64", affects_all=True)
     return key
+
+
+def _base64(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+def _http_token(authorization: dict[str, Any]) -> str:
+    """Return the token as the CA has sent it. The library drops the characters that are invalid."""
+    offered = (one for one in authorization["challenges"] if one["type"] == challenges.HTTP01.typ)
+    token: str = next(offered)["token"]
+    if not re.fullmatch(TOKEN_PATTERN, token):
+        raise ValueError("the token of its HTTP challenge is malformed")
+    return token
+
+
+def _kind(problem: messages.Error) -> str:
+    """Return the type of an error. That of a compound one is in its parts (RFC 8555 §6.7.1)."""
+    if problem.code == "compound" and problem.subproblems:
+        problem = problem.subproblems[0]
+    match = re.fullmatch(f"{messages.ERROR_PREFIX}([A-Za-z]{{1,40}})", str(problem.typ))
+    return match[1] if match else ""
 
 
 def _reason(problem: messages.Error) -> str:

@@ -20,6 +20,8 @@ from gslb.model.regions import MEMBERS_MAX
 from gslb.model.types import HOST_NAME_MAX
 
 CHAIN_MAX_CHARACTERS = 10_000  # in PEM; a usual chain has 4,000
+# Base64 for URLs, with at least 128 bits (RFC 8555 §8.3). Let's Encrypt sends 43 characters.
+TOKEN_PATTERN = r"[A-Za-z0-9_-]{22,128}"  # noqa: S105 - it is no password
 
 Digest = Annotated[str, Strict(), MaxLen(16)]
 Encoded = Annotated[str, Strict(), MaxLen(512)]
@@ -38,6 +40,8 @@ class OrderError(GslbError):
         retry_after_s: How long the CA has asked us to wait; 0 if it hasn't.
         affects_all: Whether other names would fail, too, as when the CA is down.
         is_temporary: Whether the same request may succeed later.
+        kind: The type of the CA's error (RFC 8555 §6.7), such as "rateLimited", "caa", "dns",
+            "connection" or "unauthorized"; "" if it has sent none.
     """
 
     def __init__(
@@ -47,11 +51,13 @@ class OrderError(GslbError):
         *,
         affects_all: bool = False,
         is_temporary: bool = False,
+        kind: str = "",
     ) -> None:
         super().__init__(text)
         self.retry_after_s = retry_after_s
         self.affects_all = affects_all
         self.is_temporary = is_temporary
+        self.kind = kind
 
 
 class AccountRefused(OrderError):

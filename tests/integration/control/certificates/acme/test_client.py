@@ -131,6 +131,68 @@ def test_an_answer_without_a_response_is_repeated_only_if_it_was_lost(stub, stat
     assert order.count("/challenge") == answers
 
 
+def begin_by_http(stub, token):
+    order = ScriptedOrder(stub)
+    order.set("pending", "pending", type="http-01", token=token)
+    order.order = order.client.begin("a.test", "", by_http=True)
+    return order
+
+
+def test_an_http_challenge_is_served_with_the_token_as_the_ca_has_sent_it(stub):
+    token = "t" * 43  # it would change if it were decoded and encoded again
+    order = begin_by_http(stub, token)
+    assert order.order.token == token
+    assert order.order.text.startswith(f"{token}.")
+    order.advance(3)
+    assert order.count("/challenge") == 1
+
+
+@pytest.mark.parametrize(
+    "token",
+    ["t" * 20, "t" * 132, "t" * 40 + "..", "t" * 43 + "=", "t" * 44 + "\n", 7],
+    ids=["short", "long", "dots", "padding", "line break", "number"],
+)
+def test_a_malformed_token_of_an_http_challenge_is_refused(stub, token):
+    with pytest.raises(OrderError, match="sends an invalid response"):
+        begin_by_http(stub, token)
+
+
+def test_a_ca_without_the_http_challenge_gets_a_clear_error(stub):
+    with pytest.raises(OrderError, match="offers no HTTP challenge"):
+        ScriptedOrder(stub).client.begin("a.test", "", by_http=True)
+
+
+@pytest.mark.parametrize(
+    ("problem", "kind"),
+    [
+        (DNS_ERROR, "dns"),
+        ({"type": "urn:ietf:params:acme:error:compound", "subproblems": [DNS_ERROR]}, "dns"),
+        ({"type": "urn:other:dns"}, ""),
+    ],
+    ids=["simple", "compound", "foreign"],
+)
+def test_a_failed_validation_has_the_type_of_the_cas_error(stub, problem, kind):
+    order = ScriptedOrder(stub)
+    order.set("invalid", "invalid", error=problem)
+    with pytest.raises(OrderError) as caught:
+        order.advance(2)
+    assert caught.value.kind == kind
+
+
+@pytest.mark.parametrize(
+    ("more", "names"),
+    [
+        ({}, ()),
+        ({"meta": {"caaIdentities": ["CA.test", 7, 'a"; b']}}, ("ca.test",)),
+        ({"meta": {"caaIdentities": "ca.test"}}, ()),
+    ],
+    ids=["none", "some are malformed", "no list"],
+)
+def test_the_names_of_the_ca_in_caa_records_come_from_its_directory(stub, more, names):
+    stub.responses["directory"][1].update(more)
+    assert connect(stub.server_port).caa_identities == names
+
+
 BUSY_PROXY = 429, b"<html>Too Many Requests</html>"
 RATE_LIMITED = 429, {"type": "urn:ietf:params:acme:error:rateLimited"}
 
