@@ -136,8 +136,7 @@ def automatic_names(config: Config, plan: Plan) -> dict[str, AutomaticName]:
         zone = zone_of(_challenge_name(name), plan.zones) or ""
         record = _challenge_name(name)
         if not zone or not _can_answer(record, zone, zones):
-            zone = zone_of(service_of.get(name, ""), plan.zones) or min(plan.zones, default="")
-            record = _alias_target(name, zone) if zone else ""
+            zone, record = _delegation(name, service_of.get(name, ""), plan)
         names[name] = AutomaticName(
             name,
             frozenset(regions.get(name, ())),
@@ -147,6 +146,14 @@ def automatic_names(config: Config, plan: Plan) -> dict[str, AutomaticName]:
             tuple(covered),
         )
     return names
+
+
+def delegated_name(name: str, service: str, plan: Plan) -> AutomaticName:
+    """Return where the DNS challenges of a service's name outside our zones are answered.
+
+    Its `cname` is the record with which a customer gets a certificate before the name moves.
+    """
+    return AutomaticName(name, frozenset(), False, *_delegation(name, service, plan))
 
 
 def wildcard_of(host: str) -> str:
@@ -210,10 +217,11 @@ def _can_answer(record: str, origin: str, zones: Zones) -> bool:
     return zone.cut(wire_name(record)) is None and CNAME not in zone.types(wire_name(record))
 
 
-def _alias_target(name: str, zone: str) -> str:
-    """Return the name in our zone for the challenges of a name elsewhere.
+def _delegation(name: str, service: str, plan: Plan) -> tuple[str, str]:
+    """Return our zone for the challenges of a name elsewhere, and their name in it; "" for none.
 
     Operators write it into the zones of other providers, so it must never change.
     """
+    zone = zone_of(service, plan.zones) or min(plan.zones, default="")
     digest = sha256(name.removeprefix("*.").encode()).hexdigest()
-    return f"{CHALLENGE_LABEL}.{digest[:_ALIAS_DIGITS]}.{zone}"
+    return zone, zone and f"{CHALLENGE_LABEL}.{digest[:_ALIAS_DIGITS]}.{zone}"
