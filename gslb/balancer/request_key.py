@@ -26,7 +26,7 @@ class RequestKey:
             case "client_ip":
                 return request.address
             case "host":
-                return request.host.encode("ascii", "replace")
+                return request.sent_host.encode("ascii", "replace")
             case "path":
                 return request.path
             case "header":

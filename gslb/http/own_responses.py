@@ -152,6 +152,12 @@ def self_report_response(
     return _response(status, _JSON, report, date, b"", close=close, to_head=to_head)
 
 
+def challenge_response(key_authorization: bytes, date: bytes, *, close: bool) -> bytes:
+    """Build the complete response to an HTTP challenge (RFC 8555 §8.3)."""
+    content_type = b"application/octet-stream"
+    return _response(200, content_type, key_authorization, date, b"", close=close, to_head=False)
+
+
 def _response(
     status: int,
     content_type: bytes,

@@ -58,7 +58,8 @@ def is_signed_check(request: Request, secrets: Iterable[bytes]) -> bool:
     _, mark, digits = (request.header(FIELD.encode()) or b"").partition(_SIGNATURE)
     return bool(mark) and any(
         hmac.compare_digest(
-            mark + digits, check_signature(secret, request.method, request.host, request.target)
+            mark + digits,
+            check_signature(secret, request.method, request.sent_host, request.target),
         )
         for secret in secrets
     )

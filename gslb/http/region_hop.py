@@ -20,6 +20,7 @@ it, the receiver removes them (see client_certificate.py).
 
 `;service=www.example.com` comes last. It means that the Host belongs to no service, but gets the
 route of this one in the first region. The receiver hands the request back unless it does there, too.
+A customer's domain has this parameter as well, because the receiver may not know the domain yet.
 
 The front door of an edge signs the requests that it forwards with `from=_edge`. That doesn't count
 as a hop: the request may still go to the region of its session, or leave a draining region.
@@ -72,7 +73,7 @@ class RegionHop(NamedTuple):
         sender: The region that has forwarded the request, or EDGE. Only `verify` sets it.
         certificate_digest: See ClientCertificate; b"" if it has presented none.
         is_unserved: The first region has no server for the request.
-        service: The service whose route it must get; "" if its Host is a name of its service.
+        service: The service whose route it must get; "" if its Host is a configured name of it.
         has_waited: It has waited for a leader in the first region.
     """
 

@@ -42,7 +42,8 @@ class Request:
 
     Attributes:
         method: The method, in upper case.
-        host: The authority in lower case, with its port if it has one.
+        host: What rules match: `sent_host`, or the service's name if that is a customer's domain.
+        sent_host: The authority in lower case, with its port if it has one.
         target: The target in origin-form, or `*`.
         head: The whole head, including the request line and the empty line at its end.
         address: The client's address as canonical text; behind trusted proxies, the one that they
@@ -50,7 +51,7 @@ class Request:
         listener: The name of the listener that got it, if that has one.
     """
 
-    __slots__ = ("address", "head", "host", "listener", "method", "target")
+    __slots__ = ("address", "head", "host", "listener", "method", "sent_host", "target")
 
     def __init__(
         self,
@@ -60,9 +61,11 @@ class Request:
         head: bytes,
         address: bytes,
         listener: str = "",
+        sent_host: str = "",
     ) -> None:
         self.method = method
         self.host = host
+        self.sent_host = sent_host or host
         self.target = target
         self.head = head
         self.address = address

@@ -43,6 +43,10 @@ class RequestVariables(Request):
         self.request_id = request_id
         self.region = region
 
+    @property
+    def sent_host(self) -> str:  # type: ignore[override]  # few rules need it, so it isn't stored
+        return self.source.sent_host
+
 
 _Lookup = Callable[[RequestVariables], bytes | None]
 
@@ -50,7 +54,7 @@ _PLAIN: dict[str, _Lookup] = {
     "client": attrgetter("address"),
     "scheme": attrgetter("scheme"),
     "method": attrgetter("method"),
-    "host": lambda request: request.host.encode(),
+    "host": lambda request: request.source.sent_host.encode(),
     "target": attrgetter("target"),
     "path": attrgetter("path"),
     "query": lambda request: request.target.partition(b"?")[2],

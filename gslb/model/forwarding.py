@@ -15,7 +15,8 @@ class Forwarding:
     """The proxy of a front door.
 
     Attributes:
-        modes: The mode by service. All requests for other services are redirected.
+        modes: The mode of each service that may be forwarded, if only at its customers' domains.
+            All requests for other services are redirected.
         balancer: A balancer without a region. It has a pool for each service in ``modes``, whose
             servers are the service's regions, under their names.
         max_rate: How many requests per second one worker forwards, or 0 for no limit.

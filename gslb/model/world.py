@@ -109,6 +109,11 @@ class Plan:
         stamps = (source.stamp if source else "" for source in (self.geo, self.asn))
         return " ".join((*stamps, corrections)).rstrip()
 
+    @property
+    def presents_domains(self) -> bool:
+        """Whether a listener presents the certificates of customers' domains."""
+        return any(one.tls is not None and one.tls.is_automatic for one in self.listeners)
+
     def service_of(self, name: str) -> str:
         """Return the service with this lower-case name or alias, or ""."""
         return name if name in self.services else service_of(name, self.aliases)

@@ -4,6 +4,7 @@ Control sends whole Plans, and the Status as numbered changes. A worker that mis
 requests a full copy. link.py encodes the messages.
 """
 
+import os
 from collections.abc import Buffer, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, fields, replace
@@ -25,6 +26,7 @@ from gslb.health.probing.probes import ProbeTarget
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import ServerKey, SharedBytes, Status
 from gslb.model.dnssec import StaticSignatures
+from gslb.model.domains import DomainTable
 from gslb.model.passwords import Users
 from gslb.model.pauses import PauseCounts
 
@@ -52,6 +54,22 @@ class NewKeys(Message):
     """Certificates and keys that control has loaded and tested, for the next handshakes."""
 
     keys: TlsSecrets
+
+
+@dataclass(frozen=True, slots=True)
+class NewDomains(Message):
+    """All customers' domains. No other table has this `serial`, even from another process."""
+
+    table: DomainTable
+    serial: bytes = field(default_factory=lambda: os.urandom(16))
+
+
+@dataclass(frozen=True, slots=True)
+class DomainChanges(Message):
+    """All changes of domains since the NewDomains with this serial."""
+
+    serial: bytes
+    table: DomainTable
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +152,7 @@ class ProbeCommand(Message):
 
 
 # The messages that may have any size, in the order in which a worker must receive them.
-BULK = (NewKeys, NewUsers, NewSignatures, NewPlan, NewTables)
+BULK = (NewKeys, NewDomains, DomainChanges, NewUsers, NewSignatures, NewPlan, NewTables)
 
 
 # Worker to control

@@ -12,21 +12,17 @@ import socket
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import Status
-from gslb.runtime.link import Link, Packet, pack
+from gslb.runtime.link import Link, Packet, pack, unpack
 from gslb.runtime.messages import (
     BULK,
     FullStatus,
     Hello,
     Message,
     NewKeys,
-    NewPlan,
-    NewSignatures,
-    NewTables,
-    NewUsers,
     diff,
 )
 
@@ -149,10 +145,17 @@ class Publisher:
         """Send new certificates. Call it before `renew` with a Plan that needs them."""
         self.renew(NewKeys(keys))
 
-    def renew(self, message: NewKeys | NewUsers | NewSignatures | NewPlan | NewTables) -> None:
-        """Send new keys, users, signatures or tables, or a new Plan."""
+    def renew(self, message: Message) -> None:
+        """Send a message of a type in BULK, which replaces the last one of that type."""
         self._unencoded[type(message)] = message
         self.settle()
+
+    def newest[M: Message](self, kind: type[M]) -> M | None:
+        """Return the last message of this type that `renew` has got. Its buffers are mapped."""
+        if kind in self._unencoded:
+            return cast("M", self._unencoded[kind])
+        packet = self._bulk.get(kind)
+        return cast("M", unpack(packet.file)) if packet and packet.file else None
 
     def publish(self, status: Status) -> None:
         """Send a new Status. After the first one, the workers begin to serve."""

@@ -75,7 +75,7 @@ class LimitKey:
         if key.kind == "path":
             return (short(normal_path(request.path.decode("ascii")).encode()),)
         if key.kind == "host":
-            return (short(host_name(request.host).encode()),)
+            return (short(host_name(request.sent_host).encode()),)
 
         # Servers differ in which of several values they take, so each of them counts.
         values = _values(key, request)

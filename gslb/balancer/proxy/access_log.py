@@ -52,7 +52,7 @@ def log_response(
         number_or_details,
         exchange.address,
         request.method,
-        request.host,
+        exchange.connection.sent_host,
         exchange.target,
         status_line[9:12],
         request.writer.sent_bytes,
@@ -141,7 +141,7 @@ def log_unserved(
         details,
         exchange.address,
         request.method,
-        request.host,
+        exchange.connection.sent_host,
         exchange.log_target,
         b"%d" % status,
         request.writer.sent_bytes if has_response else 0,  # or it is that of the previous one

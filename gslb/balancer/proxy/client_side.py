@@ -56,6 +56,7 @@ class ClientSide(HttpConnection):
 
     Attributes:
         forwarded_for: The client of the current request, if a proxy or another node has named it.
+        sent_host: See `Request.sent_host`. It is the default host if the request has none.
         upload: The buffered body of the current request.
         is_grpc_stream: Whether that is a gRPC stream, whose client may be silent without stalling.
     """
@@ -72,6 +73,7 @@ class ClientSide(HttpConnection):
         "listener_address",
         "peer",
         "request",
+        "sent_host",
         "tunnel",
         "upload",
         "writer",
@@ -84,6 +86,7 @@ class ClientSide(HttpConnection):
         super().__init__(runtime, scheme, source)
         self.listener_address = listener_address
         self.forwarded_for = b""
+        self.sent_host = ""
         self.upload: Upload | None = None
         self.is_grpc_stream = False
 

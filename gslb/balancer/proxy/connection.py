@@ -94,7 +94,7 @@ class Connection(ClientSide):
         # `_suffix` holds the forwarding fields of a request that names no other client, up to the
         # number in its id. It is valid as long as the request's host equals `_host`.
         self._host: bytes | None = None
-        self._host_name = ""  # the same as text, or the default if it is empty
+        self._host_name = ""  # `Request.host`
         self._suffix = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -165,11 +165,18 @@ class Connection(ClientSide):
 
     def _set_host(self, host: bytes) -> None:
         """Build the suffix for a host that differs from that of the last request."""
+        runtime = self.runtime
         # A reload may change the default, so that isn't kept.
         self._host = host or None
-        host = host or self.runtime.default_host
-        self._host_name = host.decode("ascii")
-        self._suffix = forwarding_lines(self.peer, host) + self.runtime.id_prefix
+        host = host or runtime.default_host
+        self._host_name = self.sent_host = host.decode("ascii")
+        self._suffix = forwarding_lines(self.peer, host) + runtime.id_prefix
+        if runtime.domains.services:
+            self._host_name = runtime.domains.service_of(self.sent_host) or self.sent_host
+
+    def forget_host(self) -> None:
+        """Look up the host of the next request again, even if it is that of the last one."""
+        self._host = None
 
     def _take_body(self, data: bytes) -> bytes:
         """Return the part of the body that has arrived with the head, as it is forwarded."""
@@ -192,7 +199,7 @@ class Connection(ClientSide):
         names_client = False
         if not head.is_plain:
             exchange = handler.exchange
-            host = self._host_name.encode()
+            host = self.sent_host.encode()
             self.writer.request_parsed(head)
             exchange.specials_found(head)
             names_client = self.peer.trusted or HOP_FIELD in head.specials
@@ -297,6 +304,7 @@ class Connection(ClientSide):
         runtime = self.runtime
         runtime.number += 1
         self.request.begin(runtime.number)
+        self._host, self.sent_host = None, ""
 
     def _refuse(self, error: HttpError, data: bytes) -> None:
         self.handler.refuse(error, data)
@@ -676,8 +684,10 @@ class HeldConnection(Connection):
         if not runtime.start_hold.is_active:
             self.__class__ = Connection  # type: ignore[assignment]  # it has the same slots
             self._accept(data, head)
-        elif head.target in REGION_PATHS or has_token(
-            data[: head.end], runtime.clients.probe_tokens
+        elif (
+            head.target in REGION_PATHS
+            or runtime.domains.is_challenge(head)
+            or has_token(data[: head.end], runtime.clients.probe_tokens)
         ):
             super()._accept(data, head)
         else:

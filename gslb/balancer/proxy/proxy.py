@@ -55,6 +55,7 @@ from gslb.balancer.self_report import self_report
 from gslb.balancer.server_stats import clear_loads
 from gslb.balancer.sessions.stickiness import StickTable
 from gslb.common.telemetry import Cells, Counters
+from gslb.http.customer_domains import CustomerDomains
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.client_socket import DRAIN_IDLE_S
 from gslb.http.listeners.http_server import BUSY, DEFERRED, IDLE, TUNNEL
@@ -111,6 +112,7 @@ class Proxy:
         clients: The connections of all listeners of the worker; by default, only the proxy's.
         control: Sends reports and requests to control.
         keys: The certificates and authorities that the first Plan needs. See `certify`.
+        domains: The worker's; by default, there are none.
     """
 
     def __init__(  # noqa: PLR0913 - all but two are optional
@@ -128,12 +130,14 @@ class Proxy:
         clients: ClientConnections | None = None,
         control: ControlChannel = NO_CONTROL,
         keys: TlsSecrets | None = None,
+        domains: CustomerDomains | None = None,
     ) -> None:
         assert plan.balancer is not None
         self._cells = counters.cells
         self._slots = counters.slots
         self._others = others
-        runtime = Runtime(clock, wall_clock, wake, TurnWatch(self._queue_transfers), clients)
+        turn = TurnWatch(self._queue_transfers)
+        runtime = Runtime(clock, wall_clock, wake, turn, clients, domains)
         self.runtime = runtime
 
         self.pools: dict[str, ProxyPool] = {}
@@ -199,6 +203,8 @@ class Proxy:
             self._handler_type(is_traced=False),
         )
         self._long_connections = LongConnections(self._shared)
+        if domains is not None:
+            domains.changed.connect(self._follow_domains)
 
         clear_loads(self._cells, self._counters(plan).slots)
         self._world = World(plan, Status())
@@ -291,6 +297,11 @@ class Proxy:
             self._shared = self._shared._replace(handler_type=kind)
             for connection in self.connections:
                 change_class(connection.handler, kind)
+
+    def _follow_domains(self) -> None:
+        self._rules.own_paths = self.runtime.domains.own_paths
+        for connection in self.connections:
+            connection.forget_host()
 
     def _follow_maintenance(self, world: World, balancer: Balancer) -> None:
         """Compile the routes again when the first maintenance begins, and when the last one ends."""

@@ -78,6 +78,7 @@ class Rules:
         own_edits: The changes to the proxy's own errors and redirects.
         is_shedding: Whether requests take the `shedding_steps` of their route.
         logins: Has the steps for `auth`. Set it before `configure`.
+        own_paths: See `CustomerDomains.own_paths`.
         maintenance_step: That of maintenance.py, while it is needed. The same applies.
     """
 
@@ -102,6 +103,7 @@ class Rules:
         self._spillover = spillover
         self._primary_gate = primary_gate
         self.is_shedding = False
+        self.own_paths = runtime.domains.own_paths
 
     def find(self, exchange: HttpExchange) -> CompiledRoute:
         """Return the first route that matches a request, or one that answers with 404."""
@@ -489,7 +491,9 @@ def _pick_server(exchange: HttpExchange) -> None:
 def _remove_server_origin(own_ports: Collection[int], exchange: HttpExchange, head: bytes) -> bytes:
     server = exchange.request.server
     assert server is not None
-    return remove_server_origin(head, exchange.host, server, own_ports, has_tls=exchange.uses_tls)
+    return remove_server_origin(
+        head, exchange.sent_host, server, own_ports, has_tls=exchange.uses_tls
+    )
 
 
 def _announce_coding(exchange: HttpExchange, head: bytes) -> bytes:
@@ -521,7 +525,7 @@ def _rewrite_location(location: LocationRewrite, exchange: HttpExchange, head: b
     schemes = ("http", "https") if may_be_https else ("http",)
 
     own_host = pool.host_for(server) or exchange.route.config.forward_host
-    return location.apply(head, exchange.host, origins_of(server, own_host, schemes))
+    return location.apply(head, exchange.sent_host, origins_of(server, own_host, schemes))
 
 
 def _translate_service_name(exchange: HttpExchange, head: bytes) -> bytes:
@@ -532,7 +536,7 @@ def _translate_service_name(exchange: HttpExchange, head: bytes) -> bytes:
     head, is_loop = translate_service_name(head, exchange, names, has_tls=exchange.uses_tls)
     if is_loop:
         runtime.limit_log.reached(
-            BuiltinLimit.REDIRECT_LOOP, host=exchange.host, pool=exchange.pool.name
+            BuiltinLimit.REDIRECT_LOOP, host=exchange.sent_host, pool=exchange.pool.name
         )
     return head
 

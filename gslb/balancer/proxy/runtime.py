@@ -14,6 +14,7 @@ from gslb.common.request_logs.request_log import renewed
 from gslb.common.telemetry import Counters
 from gslb.http.access_lines import AccessLines
 from gslb.http.client_address import NOBODY, address_text, client_end, parse_address, parse_networks
+from gslb.http.customer_domains import CustomerDomains
 from gslb.http.forwarding import Peer
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.http_server import HttpConnection, HttpServer
@@ -47,8 +48,10 @@ class Runtime(HttpServer):
         wake: Callable[[int], None],
         turn: TurnWatch,
         clients: ClientConnections | None,
+        domains: CustomerDomains | None = None,
     ) -> None:
         super().__init__(clock, wall_clock, clients)
+        self.domains = domains or CustomerDomains()
         self.wake = wake
         self.turn = turn
         # Bytes from and to clients that are not in the counters yet.
@@ -131,7 +134,7 @@ class Runtime(HttpServer):
     def accepts_forwarded_host(self, name: str) -> bool:
         """Return whether a trusted proxy may report this name as the client's Host.
 
-        Wildcards don't count, because the names below one may belong to different customers.
+        Wildcards and customers' domains don't count, because these names belong to other people.
         """
         return self.balancer.trust_forwarded_host or name in self._configured_hosts
 

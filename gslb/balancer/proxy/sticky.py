@@ -3,6 +3,7 @@
 import math
 import os
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from typing import NamedTuple
 
 from gslb.balancer.proxy.drill_meter import DrillMeter
@@ -386,5 +387,8 @@ def _with_session(
 ) -> bytes:
     """Add our cookie for `session` to a head, unless a shared cache would give it to others."""
     exchange.cookie_set(session.id)
-    cookie = set_cookie(stickiness.sticky, stickiness.sealed(session), secure=exchange.uses_tls)
+    sticky = stickiness.sticky
+    if sticky.domain and exchange.is_for_domain:
+        sticky = replace(sticky, domain="")  # browsers refuse a cookie for somebody else's domain
+    cookie = set_cookie(sticky, stickiness.sealed(session), secure=exchange.uses_tls)
     return with_cookie(head, cookie, now)

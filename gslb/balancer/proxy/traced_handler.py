@@ -56,8 +56,10 @@ class TracedHandler(RequestHandler):
             "gslb.request_id": text_of(exchange.request_id),
         }
         if exchange.host:
-            attributes["server.address"] = text_of(host_name(exchange.host).strip("[]").encode())
-            _, colon, port = exchange.host.rpartition(":")
+            attributes["server.address"] = text_of(
+                host_name(exchange.sent_host).strip("[]").encode()
+            )
+            _, colon, port = exchange.sent_host.rpartition(":")
             if colon and port.isdigit() and len(port) <= 5:
                 attributes["server.port"] = int(port)
         if agent := exchange.header(b"user-agent"):

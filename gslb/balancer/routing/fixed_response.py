@@ -208,7 +208,7 @@ class FixedResponse:
             if self._prefix is not None:
                 path = replaced_prefix(path, self._route_prefix, self._prefix)
             location = b"Location: %b\r\n" % self._location.of(
-                scheme.decode(), request.host, path, query, groups
+                scheme.decode(), request.sent_host, path, query, groups
             )
         return b"".join(
             (self._head_start, location, end, b"" if request.method == b"HEAD" else self._body)

@@ -202,7 +202,7 @@ def translate_service_name(
     """
     match = _REDIRECT.match(head)
     if match is None or not names.leads_to(
-        match[3].decode("latin-1").lower(), host_name(request.host)
+        match[3].decode("latin-1").lower(), host_name(request.sent_host)
     ):
         return head, False
 

@@ -26,13 +26,13 @@ def sign_in_url(sign_in: str, request: Request, scheme: bytes) -> bytes:
     # oauth2-proxy needs a list of the hosts to which it may return.
     original = request.target
     if not sign_in.startswith("/") or original.startswith((b"//", b"/\\")):
-        original = b"%b://%b%b" % (scheme, request.host.encode(), original)
+        original = b"%b://%b%b" % (scheme, request.sent_host.encode(), original)
     url = f"{sign_in}{'&' if '?' in sign_in else '?'}rd={quote(original)}"
     # It is better to arrive at the home page than to get a 414 instead of the login.
     return (url if len(url) <= TARGET_BYTES_MAX else sign_in).encode()
 
 
 def _filled_in(sign_in: str, request: Request, scheme: bytes, target: bytes) -> str:
-    parts = scheme, request.method, request.host.encode(), target, target.partition(b"?")[0]
+    parts = scheme, request.method, request.sent_host.encode(), target, target.partition(b"?")[0]
     values = dict(zip(SIGN_IN_VARIABLES, parts, strict=True))
     return VARIABLE.sub(lambda variable: quote(values[variable[1]]), sign_in)

@@ -186,7 +186,12 @@ def frontdoor_modes(config: Config, door: FrontDoorSection) -> dict[str, FrontDo
         for name, service in config.services.items()
         if door.listen
     }
-    return {name: mode for name, mode in modes.items() if mode != "redirect"}
+    # A customer's domain is forwarded in every mode.
+    return {
+        name: mode
+        for name, mode in modes.items()
+        if mode != "redirect" or config.services[name].customer_domains
+    }
 
 
 def compile_service_names(

@@ -55,6 +55,7 @@ from gslb.edge.frontdoor.redirects import (
 from gslb.errors import HttpError
 from gslb.http import region_hop
 from gslb.http.client_address import NOBODY, parse_address
+from gslb.http.customer_domains import CustomerDomains
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.own_responses import WELL_KNOWN
 from gslb.model import (
@@ -100,6 +101,7 @@ class ForwardingProxy(Proxy):
         default_buffer_bytes: int,
         clients: ClientConnections,
         control: ControlChannel,
+        domains: CustomerDomains | None,
     ) -> None:
         """Create the proxy inside a running event loop. See Proxy and `steer` for the arguments."""
         self.limit = ForwardLimit(world.plan.forwarding.max_rate)
@@ -115,6 +117,7 @@ class ForwardingProxy(Proxy):
             default_buffer_bytes=default_buffer_bytes,
             clients=clients,
             control=control,
+            domains=domains,
         )
         self.steer(world, redirects, counters)
 
@@ -358,7 +361,8 @@ class ForwardingRules(Rules):
 
         head = exchange.head
         would_lose_tls = bool(service.http_regions) and exchange.uses_tls
-        if not is_forwarded(
+        # Only its Host tells the application whose domain a request is for.
+        if not exchange.is_for_domain and not is_forwarded(
             service.mode, exchange.method, head, len(head), would_lose_tls=would_lose_tls
         ):
             choice = self._choose_region(exchange)
@@ -419,6 +423,7 @@ class ForwardingRules(Rules):
             exchange.reported_address(),
             b"https" if exchange.uses_tls else b"http",
             certificate_digest=exchange.connection.peer.certificate.digest,
+            service=exchange.host if exchange.is_for_domain else "",
         )
         request = exchange.request
         secret = self._proxy.world.plan.session_secret
@@ -435,6 +440,7 @@ class ForwardingRules(Rules):
         """Return a redirect for a request that is over a limit, unless that would break it."""
         proxy = self._proxy
         may_move = exchange.service.service not in proxy.world.plan.forwarding.never_redirected
+        may_move = may_move and not exchange.is_for_domain
         is_harmless = may_move and survives_redirect(exchange.head, len(exchange.head))
         choice = self._choose_region(exchange) if is_harmless else None
         if choice is not None and not exchange.uses_tls:

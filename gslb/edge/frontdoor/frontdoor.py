@@ -35,6 +35,7 @@ from gslb.edge.frontdoor.redirects import (
 from gslb.errors import HttpError
 from gslb.http.access_lines import AccessLines
 from gslb.http.client_address import parse_networks
+from gslb.http.customer_domains import CustomerDomains
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.http_server import HttpConnection
 from gslb.http.listeners.redirect_server import RedirectConnection, RedirectServer
@@ -76,9 +77,10 @@ class FrontDoor(RedirectServer):
         default_buffer_bytes: int = MEMORY_DEFAULT_BYTES,
         clients: ClientConnections | None = None,
         control: ControlChannel = NO_CONTROL,
+        domains: CustomerDomains | None = None,
     ) -> None:
         """Create the server inside a running event loop. See Proxy for the keyword arguments."""
-        super().__init__(clock, wall_clock, clients)
+        super().__init__(clock, wall_clock, clients, domains=domains)
         self.redirects = Redirects(world, locator, counters)
         self.proxy = ForwardingProxy(
             world,
@@ -89,6 +91,7 @@ class FrontDoor(RedirectServer):
             default_buffer_bytes=default_buffer_bytes,
             clients=self.clients,
             control=control,
+            domains=domains,
         )
         self.limit_log = self.proxy.runtime.limit_log
         self._start_hold = self.proxy.runtime.start_hold
@@ -227,13 +230,18 @@ class FrontDoorConnection(RedirectConnection):
 
     def _accept(self, data: bytes, head: RequestHead) -> None:
         service_host = self.runtime.redirects.service_host(head.host)
-        if service_host is not None and is_forwarded(
-            service_host.mode,
-            head.method,
-            data,
-            head.end,
-            would_lose_tls=bool(service_host.http_regions) and self.has_tls(head.specials),
-        ):
+        if service_host is None:
+            domains = self.runtime.domains
+            needs_proxy = bool(domains.service_of(head.host.decode())) or domains.is_challenge(head)
+        else:
+            needs_proxy = is_forwarded(
+                service_host.mode,
+                head.method,
+                data,
+                head.end,
+                would_lose_tls=bool(service_host.http_regions) and self.has_tls(head.specials),
+            )
+        if needs_proxy:
             self._switch(self.runtime.proxy.protocol(self._scheme, self._source), data)
         else:
             super()._accept(data, head)

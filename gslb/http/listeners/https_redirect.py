@@ -4,12 +4,16 @@ Only configured hosts are redirected; others get a 421. The target is appended a
 It starts with "/", so it can't change the authority, and this is never an open redirect. A worker
 has one `HttpsRedirect` for each such listener.
 
-A region's `url` may lead here, through a port mapping that `gslb check` can't see. So two kinds of
+A region's `url` may lead here, through a port mapping that `gslb check` can't see. So these
 requests are served instead of redirected:
 
 - Requests for the self-report, because a redirect would take the region down.
 - Requests that another node forwards for a client that already uses HTTPS, because a redirect would
   loop.
+
+So is the request of a CA for a pending challenge. Any other request for a customer's domain that
+awaits its certificate is refused: a redirect would end in a browser's warning, and to serve it here
+would let a client avoid TLS and the rules of the other listeners.
 """
 
 import asyncio
@@ -19,6 +23,7 @@ from collections.abc import Callable, Iterable
 from gslb.common.limit_log import LimitLog
 from gslb.errors import HttpError
 from gslb.http import region_hop
+from gslb.http.customer_domains import CustomerDomains
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.redirect_server import SAFE, RedirectConnection, RedirectServer
 from gslb.http.own_responses import REGION_PATHS
@@ -60,17 +65,19 @@ def hop_secrets(plan: Plan) -> tuple[bytes, ...]:
     return plan.session_secret, *plan.old_session_secrets
 
 
-def location(target: str, host: str, hosts: frozenset[str]) -> bytes | None:
+def location(target: str, host: str, hosts: frozenset[str], service: str = "") -> bytes | None:
     """Return the base URL to redirect to, or None if the host is not one of `hosts`.
 
     Args:
         target: The Listener's `redirect`.
         host: The requested host in lower case. A port is removed, since HTTPS is on port 443.
         hosts: The result of `hosts_of`.
+        service: Its service, if the host is a customer's domain.
     """
     name = host_name(host)
-    if name not in hosts and not any(
-        f"*{name[index:]}" in hosts for index, char in enumerate(name) if char == "."
+    known = service or name
+    if known not in hosts and not any(
+        f"*{known[index:]}" in hosts for index, char in enumerate(known) if char == "."
     ):
         return None
     return (f"https://{name}" if target == SAME_HOST else target).encode()
@@ -86,6 +93,10 @@ class HttpsRedirect(RedirectServer):
         wall_clock: See HttpServer.
         clients: See HttpServer.
         limit_log: See HttpServer.
+        domains: The worker's; by default, there are none.
+
+    Attributes:
+        certifies_domains: Whether a listener of this node presents the certificates of domains.
     """
 
     def __init__(
@@ -97,8 +108,10 @@ class HttpsRedirect(RedirectServer):
         wall_clock: Callable[[], float] = time.time,
         clients: ClientConnections | None = None,
         limit_log: LimitLog | None = None,
+        domains: CustomerDomains | None = None,
     ) -> None:
-        super().__init__(clock, wall_clock, clients, limit_log)
+        super().__init__(clock, wall_clock, clients, limit_log, domains)
+        self.certifies_domains = False
         self.count_status = count
         self.serve = serve
         self.target = SAME_HOST
@@ -110,6 +123,9 @@ class HttpsRedirect(RedirectServer):
         self.target = target or SAME_HOST
         self.hosts = frozenset(hosts)
         self.secrets = secrets
+
+    def awaits_certificate(self, domain: str) -> bool:
+        return self.certifies_domains and self.domains.certified(host_name(domain)) is None
 
     def protocol(self, scheme: bytes = b"http", source: str = "") -> RedirectConnection:
         return _Connection(self, scheme, source)
@@ -125,7 +141,11 @@ class _Connection(RedirectConnection):
     runtime: HttpsRedirect
 
     def _accept(self, data: bytes, head: RequestHead) -> None:
-        if head.target in REGION_PATHS or self._is_signed_for_https(head):
+        domains = self.runtime.domains
+        is_own = head.target in domains.own_paths
+        if (is_own and (head.target in REGION_PATHS or domains.is_challenge(head))) or (
+            self._is_signed_for_https(head)
+        ):
             fields_end = head.end - 2
             # Close afterwards, because the next request may be anybody's.
             last_request = data[:fields_end] + b"Connection: close\r\n" + data[fields_end:]
@@ -155,9 +175,13 @@ class _Connection(RedirectConnection):
         if _https_hop(head):
             message = "the region's url leads to a listener that redirects to HTTPS"
             raise HttpError(message, blame="us", status=508, reason="redirect_loop")
-        base = location(runtime.target, head.host.decode("ascii"), runtime.hosts)
+        host = head.host.decode("ascii")
+        service = runtime.domains.service_of(host) if runtime.domains.services else ""
+        base = location(runtime.target, host, runtime.hosts, service)
         if base is None:
             raise bad_request("unknown_host", "no host of this name is configured here", 421)
+        if service and runtime.awaits_certificate(host):
+            raise bad_request("certificate_pending", "this domain has no certificate yet", 421)
         safe = head.method in SAFE
         runtime.count(301 if safe else 308)
         start = b"HTTP/1.1 301 Moved Permanently" if safe else b"HTTP/1.1 308 Permanent Redirect"

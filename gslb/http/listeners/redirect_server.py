@@ -15,6 +15,7 @@ from gslb.common.limit_log import LimitLog
 from gslb.errors import HttpError
 from gslb.http.access_lines import Details
 from gslb.http.client_address import Networks, address_text, client_end
+from gslb.http.customer_domains import CustomerDomains
 from gslb.http.forwarding import Peer, client_scheme, uses_tls
 from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.client_socket import DRAIN_IDLE_S
@@ -45,8 +46,10 @@ class RedirectServer(HttpServer, ABC):
         wall_clock: Callable[[], float] = time.time,
         clients: ClientConnections | None = None,
         limit_log: LimitLog | None = None,
+        domains: CustomerDomains | None = None,
     ) -> None:
         super().__init__(clock, wall_clock, clients, limit_log)
+        self.domains = domains or CustomerDomains()
         self.trusted: Networks = ()  # the networks of trusted proxies
         self.real_ip_header = ""  # the field in which they name the client
         self.region = ""  # for the variable of this name
@@ -154,11 +157,11 @@ class RedirectConnection(HttpConnection, ABC):
                 raise bad_request("bad_target", "only a path can be redirected")
             response, region = self.respond(head, data, client)
         except HttpError as error:
-            self._answer_error(error, client, _request(head, data, client), head.specials)
+            self._answer_error(error, client, self._request(head, data, client), head.specials)
             return
         details = None
         if self.runtime.needs_variables or self.runtime.edit_for_route:
-            received = _request(head, data, client)
+            received = self._request(head, data, client)
             response, details = self._edited(response, Details(tries=0), received, head.specials)
         if head.target != WELL_KNOWN:
             self.log(client, head.method, head.host, head.target, response, region, details)
@@ -225,7 +228,7 @@ class RedirectConnection(HttpConnection, ABC):
         )
         details = Details(request_id, error.reason, tries=0)
         response, details = self._edited(response, details, received, specials)
-        host = received.host.encode()
+        host = received.sent_host.encode()
         self.log(client, received.method, host, received.target, response, "", details)
         self.write(response)
         self._end(linger=True)
@@ -265,7 +268,9 @@ class RedirectConnection(HttpConnection, ABC):
             )
         )
 
-
-def _request(head: RequestHead, data: bytes, client: Address) -> Request:
-    host = head.host.decode("ascii")
-    return Request(head.method, host, head.target, data[: head.end], address_text(client))
+    def _request(self, head: RequestHead, data: bytes, client: Address) -> Request:
+        host = sent = head.host.decode("ascii")
+        if self.runtime.domains.services:
+            host = self.runtime.domains.service_of(sent) or sent
+        address = address_text(client)
+        return Request(head.method, host, head.target, data[: head.end], address, "", sent)

@@ -20,7 +20,8 @@ same reason, the context without tickets is replaced with each change, which emp
 The certificates of a name have their own context, to which the SNI callback switches. It is created
 at the first handshake that needs it, since that takes 1 ms and 21 KiB. If there are many, the least
 recently used ones are dropped. When certificates change, all are created again, so nothing is left
-of the old ones. Open connections keep their context.
+of the old ones. Open connections keep their context. Customers' domains have a cache of their own,
+in which a context is found by its certificate, so a change of one domain drops nothing.
 """
 
 import logging
@@ -34,15 +35,18 @@ from dataclasses import replace
 from functools import lru_cache, partial
 
 from gslb.common import linux
+from gslb.common.text import quoted
 from gslb.errors import TlsError
 from gslb.http.tls.client_hello import offers_tls_1_3
 from gslb.http.tls.material import CertificateInfo, CertifiedKey, TlsSecrets
 from gslb.http.tls.pem import TRUSTED_CERTIFICATE
 from gslb.model import Listener, ListenTls, ServerTls
+from gslb.model.domains import DomainRow
 from gslb.model.listeners import DEFAULT_CIPHERS
 
 # A listener keeps at most this many contexts in each worker.
 CONTEXTS_MAX = 1_000
+DOMAIN_CONTEXTS_MAX = 200  # in addition, for customers' domains
 
 _VERSIONS = {"1.2": ssl.TLSVersion.TLSv1_2, "1.3": ssl.TLSVersion.TLSv1_3}
 HTTP = "http/1.1"
@@ -122,6 +126,8 @@ class TlsTerminator:
 
         self._names: SniTable[Alternatives] = SniTable(())
         self._context_of: Callable[[Alternatives], ssl.SSLContext | None] = lambda _: None
+        self._domain_context_of = self._context_of
+        self._find_domain = _no_domain
         # `update` remembers what it last applied, so that it can skip a call without changes.
         self._inputs: object = None
 
@@ -132,15 +138,18 @@ class TlsTerminator:
         *,
         alpn: Sequence[str] = (HTTP,),
         default_name: str | None = None,
+        find_domain: Callable[[str], DomainRow | None] | None = None,
     ) -> None:
         """Use these settings from the next handshake on.
 
         Certificates that are not in `keys` are left out. Clients without a known server name get
         the certificate for `default_name` if there is one, and otherwise the first.
+        `find_domain` is `CustomerDomains.certified`, which applies to automatic certificates.
 
         Raises:
             TlsError: OpenSSL rejects a setting. Nothing has changed in that case.
         """
+        self._find_domain = (find_domain if tls.is_automatic else None) or _no_domain
         available = list(_prefer_valid(keys.of_listener(tls), keys.expired))
         inputs = (tls, alpn, default_name, available, keys.authorities.get(tls.client_ca))
         if inputs == self._inputs:
@@ -155,7 +164,9 @@ class TlsTerminator:
         self._names = certificates_by_name(available)
         if default_name is not None:
             self._names.default = self._names.find(default_name)
-        self._context_of = lru_cache(CONTEXTS_MAX)(partial(self._create_context, tls, keys, alpn))
+        create = partial(self._create_context, tls, keys, alpn)
+        self._context_of = lru_cache(CONTEXTS_MAX)(create)
+        self._domain_context_of = lru_cache(DOMAIN_CONTEXTS_MAX)(create)
         self._inputs = inputs
 
     def _first_context(self) -> _ListenerContext:
@@ -175,8 +186,11 @@ class TlsTerminator:
     ) -> int | None:
         """The SNI callback, which is called for every handshake, with or without a name."""
         del context
-        alternatives = self._names.find(name)
-        selected = self._context_of(alternatives) if alternatives is not None else None
+        if name and (domain := self._find_domain(name)):
+            selected = self._domain_context_of((_material_of(domain),))
+        else:
+            alternatives = self._names.find(name)
+            selected = self._context_of(alternatives) if alternatives is not None else None
         if selected is None:
             return ssl.ALERT_DESCRIPTION_INTERNAL_ERROR
 
@@ -191,8 +205,12 @@ class TlsTerminator:
         if it is a wildcard.
         """
         name = getattr(connection, _SNI_ATTRIBUTE, None)
+        if not name:
+            return True
+        if (domain := self._find_domain(host)) is not None:
+            return domain.name == name.lower().rstrip(".")
         own = self._names.own(host)
-        return not name or own is None or own == self._names.find(name)
+        return own is None or (own == self._names.find(name) and not self._find_domain(name))
 
     def _create_context(
         self, tls: ListenTls, keys: TlsSecrets, alpn: Sequence[str], alternatives: Alternatives
@@ -209,9 +227,9 @@ class TlsTerminator:
                 load_pair(context, material)
         except TlsError as error:
             # This is unexpected, because the control process has checked the certificate.
-            log.error(
-                "the certificate %s %s", material.facts.label, error, extra={"remedy": error.remedy}
-            )
+            facts = material.facts
+            label = facts.label if facts.expires else quoted(facts.names[0])
+            log.error("the certificate %s %s", label, error, extra={"remedy": error.remedy})
             return None
         return context
 
@@ -226,6 +244,16 @@ class TlsTerminator:
             is_required = tls.requires_client_certificate
             context.verify_mode = ssl.CERT_REQUIRED if is_required else ssl.CERT_OPTIONAL
             load_authorities(context, keys.authorities.get(tls.client_ca))
+
+
+def _no_domain(_name: str, /) -> DomainRow | None:
+    return None
+
+
+def _material_of(domain: DomainRow) -> CertifiedKey:
+    """OpenSSL picks the chain and the key from one text. Only control needs their validity."""
+    pem = b"".join((domain.pem, domain.issuers))
+    return CertifiedKey(pem, pem, b"", CertificateInfo((domain.name,), 0.0, 0.0))
 
 
 def set_ciphers(context: ssl.SSLContext, ciphers: str) -> None:

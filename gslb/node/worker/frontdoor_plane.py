@@ -12,7 +12,15 @@ from gslb.node.worker.data_plane import DataPlane
 from gslb.node.worker.geo_locator import GeoLocator
 from gslb.node.worker.listeners import Listeners
 from gslb.runtime.context import NodeContext
-from gslb.runtime.messages import Message, NewKeys, NewSpans, NewTables, RequestSamples
+from gslb.runtime.messages import (
+    DomainChanges,
+    Message,
+    NewDomains,
+    NewKeys,
+    NewSpans,
+    NewTables,
+    RequestSamples,
+)
 from gslb.runtime.shared_memory import Row
 
 
@@ -39,6 +47,7 @@ class FrontDoorPlane(DataPlane):
     async def swap(self, world: World) -> None:
         locator = self._geo.locator(world.plan, world.plan.services)
         counters = Counters(self._row.cells, world.plan.counters)
+        self._listeners.domains.follow(world)
         if self._frontdoor is None:
             frontdoor = FrontDoor(
                 world,
@@ -49,6 +58,7 @@ class FrontDoorPlane(DataPlane):
                 default_buffer_bytes=self._listeners.default_buffer_bytes,
                 clients=self._listeners.clients,
                 control=self._control,
+                domains=self._listeners.domains,
             )
             self._frontdoor = frontdoor
             frontdoor.proxy.certify(self._keys)
@@ -66,6 +76,8 @@ class FrontDoorPlane(DataPlane):
             self._listeners.certify(message.keys)
             if self._frontdoor is not None:
                 self._frontdoor.proxy.certify(message.keys)
+        elif isinstance(message, NewDomains | DomainChanges):
+            self._listeners.take_domains(message)
         elif isinstance(message, NewTables):
             self._geo.take(message)
 

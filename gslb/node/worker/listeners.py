@@ -16,6 +16,7 @@ from gslb.common.keepalive import enable_keepalive
 from gslb.common.request_logs.request_log import RequestLog
 from gslb.errors import TlsError
 from gslb.http.access_lines import AccessLines, AccessRecord
+from gslb.http.customer_domains import CustomerDomains
 from gslb.http.listeners.acceptor import ProtocolServer
 from gslb.http.listeners.handshakes import Handshakes, Serve, with_h2c
 from gslb.http.listeners.https_redirect import HttpsRedirect, hop_secrets, hosts_of
@@ -26,6 +27,7 @@ from gslb.http.tls.material import TlsSecrets
 from gslb.model import Listener, Plan
 from gslb.node.worker.client_limits import ClientLimits
 from gslb.runtime.context import NodeContext
+from gslb.runtime.messages import DomainChanges, NewDomains
 from gslb.runtime.sockets import BACKLOG
 
 if TYPE_CHECKING:
@@ -49,6 +51,7 @@ class Listeners:
         self._limits = ClientLimits(context.scoreboard.rows[index + 1], max(1, context.workers))
         self.default_buffer_bytes = self._limits.default_buffer_bytes
         self.clients = self._limits.clients
+        self.domains = CustomerDomains()
         self._acceptors: dict[str, ProxyProtocolAcceptor] = {}
         self._handshakes: dict[str, Handshakes] = {}
         self._redirects: dict[str, HttpsRedirect] = {}
@@ -81,6 +84,7 @@ class Listeners:
                     wall_clock=self._context.unix_s,
                     clients=self.clients,
                     limit_log=self._limits.limit_log,
+                    domains=self.domains,
                 )
         self.swap(plan)
         for listener, sock in zip(self._context.listeners, sockets, strict=True):
@@ -147,6 +151,11 @@ class Listeners:
         if self._plan is not None:
             self._configure_listeners(self._plan)
 
+    def take_domains(self, message: NewDomains | DomainChanges) -> None:
+        """Use these domains from the next handshake or request on."""
+        take = self.domains.replace if isinstance(message, NewDomains) else self.domains.update
+        take(message.serial, message.table)
+
     def swap(self, plan: Plan) -> None:
         """Use a Plan from now on. Passing the same Plan again changes nothing."""
         if plan is not self._plan:
@@ -167,6 +176,7 @@ class Listeners:
                         self._keys,
                         alpn=alpn_protocols(listener),
                         default_name=_default_name(listener, plan),
+                        find_domain=self.domains.certified,
                     )
                 except TlsError as error:  # control has tested these certificates before
                     log.error(
@@ -184,6 +194,7 @@ class Listeners:
                 redirect.swap(listener.redirect, hosts, hop_secrets(plan))
                 balancer = plan.balancer or plan.forwarding.balancer
                 redirect.parser = request_parser(balancer.buffers.head_bytes)
+                redirect.certifies_domains = plan.presents_domains
                 redirect.region = balancer.region
                 edits = edits_without_tls(balancer.response_fields)
                 redirect.edit_response = edits.apply_to_message if edits is not None else None

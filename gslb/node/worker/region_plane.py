@@ -23,11 +23,13 @@ from gslb.node.worker.listeners import Listeners
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import (
     CheckedLoads,
+    DomainChanges,
     DrillSamples,
     FailedRequests,
     FoundSessions,
     LimitUsage,
     Message,
+    NewDomains,
     NewKeys,
     NewSpans,
     NewUsers,
@@ -69,6 +71,7 @@ class RegionPlane(DataPlane):
         return prepare_routes(plan)
 
     async def swap(self, world: World) -> None:
+        self._listeners.domains.follow(world)
         if self._proxy is None:
             counters = Counters(self._row.cells, world.plan.counters)
             others = [row for row in self._context.scoreboard.workers if row is not self._row]
@@ -86,6 +89,7 @@ class RegionPlane(DataPlane):
                 clients=self._listeners.clients,
                 control=self._control_channel(),
                 keys=self._keys,
+                domains=self._listeners.domains,
             )
             self._wakeups = SocketWatch(
                 asyncio.get_running_loop(), self._row.event, self._on_wakeup
@@ -160,6 +164,8 @@ class RegionPlane(DataPlane):
             self._listeners.certify(message.keys)
             if proxy is not None:
                 proxy.certify(message.keys)
+        elif isinstance(message, NewDomains | DomainChanges):
+            self._listeners.take_domains(message)
         elif isinstance(message, NewUsers):
             self._users = message.files
             if proxy is not None:

@@ -39,7 +39,7 @@ def question(auth: ForwardAuth, exchange: HttpExchange, reserved: tuple[str, ...
         _remove_forwarded(b"", head[head.index(b"\n") : -2]),
         exchange.method,
         _scheme(exchange),
-        exchange.host.encode(),
+        exchange.sent_host.encode(),
         exchange.target,
         client,
         client,
@@ -47,7 +47,7 @@ def question(auth: ForwardAuth, exchange: HttpExchange, reserved: tuple[str, ...
     if not auth.subrequest_headers:
         return message
     # A sign-on service may admit by `{client}`, so that must be the address of the access rules.
-    request = Request(exchange.method, exchange.host, exchange.target, exchange.head, client)
+    request = Request(exchange.method, exchange.sent_host, exchange.target, exchange.head, client)
     region = exchange.request.runtime.balancer.region
     variables = RequestVariables(
         request, has_tls=exchange.uses_tls, request_id=exchange.request_id, region=region

@@ -55,16 +55,18 @@ class HopSigner:
         runtime = self._runtime
         request = without_identity(exchange, exchange.as_received)
         region = runtime.balancer.region
-        request = region_hop.with_via(request, region, exchange.host)
+        request = region_hop.with_via(request, region, exchange.sent_host)
         host = site.public_name.encode() if site.public_name else b""
-        if site.is_by_route:
+        if site.is_by_route or exchange.is_for_domain:
             client = client._replace(service=site.service)
         return region_hop.sign(request, region, client, self._secret, runtime.wall_s, host)
 
     def was_forwarded(self, exchange: HttpExchange) -> bool:
         """Whether a request is from another region, or has returned after this one forwarded it."""
         region = self._runtime.balancer.region
-        return exchange.is_from_region or region_hop.has_via(exchange.head, region, exchange.host)
+        return exchange.is_from_region or region_hop.has_via(
+            exchange.head, region, exchange.sent_host
+        )
 
     # From another region
 

@@ -444,8 +444,9 @@ class RegionFailover:
         regions, site, region = self.regions, request.site, target.redirect_to
         if regions.rule.mode != "redirect" or site is None or region is None:
             return None
-        # An edge forwards only the requests that a redirect would break.
-        if not site.is_service_name or exchange.hop is not None:
+        # An edge forwards only the requests that a redirect would break. And only its Host tells
+        # the application whose domain a request is for.
+        if not site.is_service_name or exchange.hop is not None or exchange.is_for_domain:
             return None
         message = exchange.as_received
         if grpc.is_call(message) or is_presigned(message):

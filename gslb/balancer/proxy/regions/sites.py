@@ -35,7 +35,7 @@ class SiteFinder:
         """Return the site of a request; None if it has no service with another region."""
         rule = self._rule
         name = host_name(exchange.host)
-        own_host = self._own_host(exchange.host)
+        own_host = None if exchange.is_for_domain else self._own_host(exchange.host)
         service = self._plan.service_of(name)
 
         # A wildcard service may also match the name of this region. In that case the region's name
@@ -75,6 +75,9 @@ class SiteFinder:
         """Whether a request has left another region on a service's route, but gets another here."""
         if exchange.hop is None or not exchange.hop.service:
             return False
+        # An edge names a service only for its domains. As an unknown host, one would miss its guards.
+        if exchange.hop.from_edge or exchange.is_for_domain:
+            return exchange.host != exchange.hop.service
         service = self._plan.services.get(exchange.hop.service)
         names = (service.name, *service.aliases) if service else ()
         return not any(self.has_same_route(exchange, host_of(name)) for name in names)
