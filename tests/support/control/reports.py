@@ -305,6 +305,10 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "keys": {"edge-1": "AAAA"},
             }
         ],
+        "http_challenges": [
+            ["abcdefgh", "shop.customer.example", service, f"{'t' * 43}.{'k' * 43}"]
+        ],
+        "answered_challenges": ["abcdefgh"],
         "certificate_orders": {
             "settings": "abcdefgh",
             "attempts": {"abcdefgh": [1, 1, int(unix_s), 60]},
