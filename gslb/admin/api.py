@@ -230,6 +230,7 @@ class AdminApi:
             request.headers,
             is_local=self._is_local(request),
             dry_run=is_dry_run(request),
+            service=request.match_info.get("service", ""),
         )
         refused = denial(
             access_request,

@@ -13,6 +13,9 @@ Another website must not be able to act through an operator's browser. A request
 refused if another site sent it, or if its Host is a name (DNS rebinding). A browser never adds a
 token by itself, because there is no cookie.
 
+A token with the scope `domains` is for an application, which may be broken into. It is refused at
+every route but those of its services' domains, so a new route is closed to it by default.
+
 A request that came through a proxy doesn't count as local. gslb's own proxy never connects to an
 admin address that it knows (balancer/own_address.py).
 """
@@ -24,6 +27,7 @@ from hashlib import sha256
 
 from multidict import MultiMapping
 
+from gslb.common.text import some_names
 from gslb.model import Operator, Scope
 lazy from gslb.balancer.routing.rewrite import FORWARDING
 lazy from gslb.http.client_address import parse_address
@@ -42,6 +46,10 @@ SERVER_WAIT = "/server-wait"
 # A configured header or command may hold a token, and each wait takes one of a region's few slots.
 PRIVILEGED_READS = frozenset({CONFIG, REVISION, SERVER_WAIT})
 STREAM = "/stream"  # lasts as long as a dashboard is open
+DOMAINS = "/domains"
+DOMAIN = "/domains/{domain}"
+SERVICE_DOMAINS = "/services/{service}/domains"
+SERVICE_DOMAIN = "/services/{service}/domains/{domain}"
 READING = frozenset({"GET", "HEAD"})  # the methods that change nothing
 
 
@@ -53,10 +61,11 @@ NOT_OVER_TCP = (
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """A user of the API. `name` is "" if it has sent no token."""
+    """A user of the API. `name` is "" if it has sent no token. Only `domains` has `services`."""
 
     name: str
     scope: Scope
+    services: frozenset[str] = frozenset()
 
 
 READER = Identity("", "read")  # on this host, without a token
@@ -66,6 +75,11 @@ SOCKET_USER = Identity("", "operate")  # on the Unix socket, without a token
 def full_path(path: str) -> str:
     """Add the version to a path. Those for health checks and monitoring never change."""
     return path if path in {*OPEN_PATHS, METRICS} else V1 + path
+
+
+def service_name(text: str) -> str:
+    """Return the service that a path names, both for the permission and for the handler."""
+    return text.strip().lower().removesuffix(".")
 
 
 def fingerprint(token: str) -> str:
@@ -82,7 +96,7 @@ def identify(token: str, operators: Mapping[str, Operator]) -> Identity | None:
     identity = None
     for name, operator in operators.items():
         if hmac.compare_digest(digest, operator.token):
-            identity = Identity(name, operator.scope)
+            identity = Identity(name, operator.scope, frozenset(operator.services))
     return identity
 
 
@@ -98,6 +112,7 @@ class AccessRequest:
             the request isn't used, because it can be spelled in many ways.
         is_local: Whether it came from this host, or over a Unix socket.
         dry_run: Whether it only previews a change.
+        service: The parameter of this name in its path, if any.
     """
 
     method: str
@@ -105,6 +120,7 @@ class AccessRequest:
     headers: MultiMapping[str]
     is_local: bool
     dry_run: bool = False
+    service: str = ""
 
     @property
     def changes(self) -> bool:
@@ -199,6 +215,15 @@ def denial(
 
 def _authenticated_denial(request: AccessRequest, identity: Identity) -> Denial | None:
     """Return why a request with a valid token is refused; None if it is allowed."""
+    if identity.scope == "domains":
+        is_own = service_name(request.service) in identity.services
+        # The handlers of DOMAINS and DOMAIN leave other services out.
+        if request.path in {DOMAINS, DOMAIN, *OPEN_PATHS} or (
+            is_own and request.path in {SERVICE_DOMAINS, SERVICE_DOMAIN}
+        ):
+            return None
+        services = some_names(identity.services)
+        return Denial(f"{identity.name} may only manage the domains of {services}")
     if request.is_privileged and identity.scope != "operate":
         return Denial(
             f"{identity.name} has read-only access: "

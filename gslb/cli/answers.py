@@ -3,7 +3,7 @@
 import contextlib
 import errno
 import socket
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from queue import Empty, SimpleQueue
 from threading import Thread
@@ -175,6 +175,26 @@ def request_any[T](
             if not is_local(url):
                 remedy = "if the hosts are new, run `gslb hosts install` first"
     raise client.NodeUnreachable("; ".join([*errors, remedy]))
+
+
+def run_together[A, T](work: Callable[[A], T], items: Sequence[A]) -> list[T | GslbError]:
+    """Send the requests for each item in a thread of its own. Return the results in order."""
+    results: list[T | GslbError] = [GslbError("no result")] * len(items)
+    ended: SimpleQueue[None] = SimpleQueue()
+
+    def run(index: int) -> None:
+        try:
+            results[index] = work(items[index])
+        except GslbError as error:
+            results[index] = error
+        finally:
+            ended.put(None)
+
+    for index in range(len(items)):
+        Thread(target=run, args=(index,), daemon=True).start()
+    for _ in items:
+        ended.get()
+    return results
 
 
 def is_local(url: AdminUrl) -> bool:

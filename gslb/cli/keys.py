@@ -18,7 +18,7 @@ lazy from gslb.admin.operators import fingerprint
 lazy from gslb.cli.cluster import current_texts
 lazy from gslb.config.load import load_settings
 lazy from gslb.config.schema.config import Config
-lazy from gslb.model.types import Name
+lazy from gslb.model.types import HostPattern, Name
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +29,7 @@ class GeneratedToken:
     secret: str
     token: str
     scope: str
+    services: tuple[str, ...]
 
 
 @click.command()
@@ -107,25 +108,38 @@ def _ignore_in_git(name: str) -> None:
 @click.argument("name")
 @click.option(
     "--scope",
-    type=click.Choice(["read", "operate"]),
+    type=click.Choice(["read", "operate", "domains"]),
     default="read",
     show_default=True,
-    help="With operate, the token also permits changes, such as drain and reload.",
+    help=(
+        "With operate, the token also permits changes, such as drain and reload. With domains, it "
+        "only manages the domains of --service."
+    ),
+)
+@click.option(
+    "--service",
+    "services",
+    multiple=True,
+    metavar="SERVICE",
+    help="With --scope domains: a service whose domains it manages; repeatable.",
 )
 @json_option
-def token(name: str, scope: str, as_json: bool) -> None:
+def token(name: str, scope: str, services: tuple[str, ...], as_json: bool) -> None:
     """Generate a token for the admin API.
 
     NAME is the person or program that will use the token; the history records it as the author of
     changes. Prints the token and what to add to gslb.yaml, and changes nothing. The token is shown
     only once, since the configuration holds only its SHA-256 hash.
     """
+    if bool(services) != (scope == "domains"):
+        raise click.UsageError("--scope domains and --service need each other")
     try:
         TypeAdapter(Name).validate_python(name)
+        services = TypeAdapter(tuple[HostPattern, ...]).validate_python(services)
     except ValidationError as error:
         raise click.UsageError(error.errors()[0]["msg"]) from None
     secret = new_token()
-    generated = GeneratedToken(name, secret, fingerprint(secret), scope)
+    generated = GeneratedToken(name, secret, fingerprint(secret), scope, services)
     if as_json:
         verbatim(json.dumps(asdict(generated), indent=2))
         return
@@ -134,9 +148,10 @@ def token(name: str, scope: str, as_json: bool) -> None:
         f"2. Add this to gslb.yaml, and run `gslb apply config --accept trust/operator/{name}`, "
         "or else `gslb reload` on each host:"
     )
-    verbatim(
-        f'  admin:\n    operators:\n      {name}: {{token: "{generated.token}", scope: {scope}}}'
-    )
+    keys = f'token: "{generated.token}", scope: {scope}'
+    if services:
+        keys += f", services: {json.dumps(services)}"
+    verbatim(f"  admin:\n    operators:\n      {name}: {{{keys}}}")
 
 
 def _listed_keys(directory: Path, names: Iterable[str]) -> Mapping[str, tuple[str, ...]]:

@@ -5,18 +5,19 @@ from dataclasses import dataclass, field
 from typing import Annotated, Literal
 
 from annotated_types import MaxLen
-from pydantic import AfterValidator
+from pydantic import AfterValidator, Strict
 
 from gslb.model.keys import Hint, doc, refusal
 from gslb.model.listeners import ListenTls
-from gslb.model.types import Name, Url
+from gslb.model.types import HostPattern, Name, Url
 
 # The default admin addresses.
 EDGE_ADMIN = "127.0.0.1:9470"
 REGION_ADMIN = "127.0.0.1:9471"
 OPERATORS_MAX = 256  # each request with a token is compared with all of them
+SERVICES_MAX = 1_000  # of one operator
 
-Scope = Literal["read", "operate"]
+Scope = Literal["read", "operate", "domains"]
 _FINGERPRINT = re.compile(r"sha256:[0-9a-f]{64}").fullmatch
 
 
@@ -38,9 +39,26 @@ class Operator:
         Hint("`sha256:` and 64 digits"),
         doc("the SHA-256 of the token; `gslb generate token NAME` generates both"),
     ]
-    scope: Annotated[Scope, doc("`operate` also permits changes, such as drain and reload")] = (
-        "read"
-    )
+    scope: Annotated[
+        Scope,
+        doc(
+            "`operate` also permits changes, such as drain and reload; `domains` permits nothing but "
+            "adding, listing and removing the domains of `services`"
+        ),
+    ] = "read"
+    services: Annotated[
+        tuple[HostPattern, ...],
+        Strict(False),
+        MaxLen(SERVICES_MAX),
+        doc("with `scope: domains`: the services whose domains it manages"),
+    ] = ()
+
+    def __post_init__(self) -> None:
+        """Raise `ValueError` unless the scope and the services fit together."""
+        if self.scope == "domains" and not self.services:
+            raise ValueError("this scope needs its services: add services: [app.example.com]")
+        if self.services and self.scope != "domains":
+            raise ValueError("only `scope: domains` is limited to `services`: write that scope")
 
 
 @dataclass(frozen=True, slots=True)

@@ -118,6 +118,19 @@ def host_name(text: str) -> str:
     return name
 
 
+def host_pattern(text: str) -> str:
+    """Validate a host name. With a leading ``*.``, it matches all names below it."""
+    if text.startswith("*."):
+        check_length(text, HOST_NAME_MAX)
+        return "*." + host_name(text[2:])
+    if "*" in text:
+        raise refusal(
+            f"{text!r} is not a valid host pattern",
+            "a wildcard is a whole first label: *.example.com",
+        )
+    return host_name(text)
+
+
 def _search_name(text: str) -> str:
     """Normalize a DNS name, but keep a trailing dot, which rules out search domains."""
     return host_name(text) + ("." if text.endswith(".") else "")
@@ -198,6 +211,7 @@ KubernetesService = Annotated[
     ),
 ]
 HostName = Annotated[str, AfterValidator(host_name), Hint("DNS name")]
+HostPattern = Annotated[str, AfterValidator(host_pattern), Hint("DNS name, or `*.` and one")]
 SearchName = Annotated[str, AfterValidator(_search_name), Hint("DNS name")]
 ServerHost = Annotated[str, AfterValidator(server_host), Hint("IP address or host name")]
 

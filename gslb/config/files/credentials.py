@@ -39,7 +39,10 @@ class Credential(NamedTuple):
 def credentials_of(config: Config) -> Iterator[Credential]:
     """Yield all credentials that a configuration trusts."""
     for name, operator in config.admin.operators.items():
-        yield Credential(f"operator/{name}", operator.token)
+        if operator.scope != "domains":
+            yield Credential(f"operator/{name}", operator.token)
+        for service in operator.services:
+            yield Credential(f"operator/{name}", f"{operator.token} domains {service}")
         if operator.scope == "operate":
             yield Credential(f"operator/{name}", f"{operator.token} operate")
 

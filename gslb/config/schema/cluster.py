@@ -17,7 +17,6 @@ from gslb.config.schema.listeners import (
     RealIpHeader,
     TrustedProxies,
 )
-from gslb.config.schema.match import HostPattern
 from gslb.config.schema.region import CorrectionSection
 from gslb.config.schema.routes import OwnResponseHeaders
 from gslb.config.schema.services import (
@@ -43,6 +42,7 @@ from gslb.model.types import (
     ExactSecret,
     FilePath,
     HostName,
+    HostPattern,
     Keys,
     Listen,
     Name,

@@ -15,7 +15,13 @@ from gslb.common.patterns import count_groups, is_glob
 from gslb.config.schema.plugins import refusal_at, suggest
 from gslb.model import Condition, NetworkSet
 from gslb.model.keys import Hint, Section, WrittenAs, check_length, refusal
-from gslb.model.types import HOST_NAME_MAX, URL_MAX, FieldName, Name, Networks, host_name
+from gslb.model.types import (
+    URL_MAX,
+    FieldName,
+    Name,
+    Networks,
+    host_pattern,
+)
 
 ALTERNATIVES_MAX = 100  # hosts or paths in one `match`
 METHODS_MAX = 16
@@ -67,28 +73,10 @@ def regex(value: object) -> str:
 # Host, path, method
 
 
-def _validate_host_pattern(text: str) -> str:
-    """Validate a host name. With a leading ``*.``, it matches all names below it."""
-    if text.startswith("*."):
-        check_length(text, HOST_NAME_MAX)
-        return "*." + host_name(text[2:])
-    if "*" in text:
-        raise refusal(
-            f"{text!r} is not a valid host pattern",
-            "a wildcard is a whole first label: *.example.com",
-        )
-    return host_name(text)
-
-
-HostPattern = Annotated[
-    str, AfterValidator(_validate_host_pattern), Hint("DNS name, or `*.` and one")
-]
-
-
 def _parse_host(value: object) -> str:
     if not isinstance(value, str):
         raise refusal("this is not a host name", "write one, or a list: [a.test, b.test]")
-    return _validate_host_pattern(value)
+    return host_pattern(value)
 
 
 def _one_or_list[T](parse: Callable[[object], T]) -> PlainValidator:

@@ -13,7 +13,6 @@ from gslb.config.schema import plugins
 from gslb.config.schema.error_pages import ErrorPages
 from gslb.config.schema.limits import LIMITS_MAX, LimitSection
 from gslb.config.schema.listeners import Listeners, OptionalAccessLog, RealIpHeader, TrustedProxies
-from gslb.config.schema.match import HostPattern
 from gslb.config.schema.plugins import refusal_at
 from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.routes import ResponseHeaders, RouteSection
@@ -29,6 +28,7 @@ from gslb.model.types import (
     Address,
     BaseUrl,
     Country,
+    HostPattern,
     Listen,
     Name,
     Network,

@@ -12,7 +12,6 @@ from pydantic import AfterValidator, Field, PlainValidator, Strict, model_valida
 
 from gslb.common.patterns import WILDCARDS_MAX
 from gslb.config.schema import plugins
-from gslb.config.schema.match import HostPattern
 from gslb.config.schema.region import ADDRESSES_MAX, Check, RegionFile
 from gslb.config.schema.service_routes import HttpSection
 from gslb.edge.dns.records import TYPES, type_name, type_number
@@ -33,6 +32,7 @@ from gslb.model.steering import DEFAULT_OUTAGE_RULE
 from gslb.model.types import (
     Address,
     HostName,
+    HostPattern,
     Name,
     Network,
     RegionFailback,
