@@ -22,8 +22,6 @@ from gslb.control.balancing.servers.api import ServersApi
 from gslb.control.balancing.sessions.component import SessionSync
 from gslb.control.certificates.acme.component import AutomaticCertificates
 from gslb.control.certificates.component import CertificateWatcher, files_in_use
-from gslb.control.domains.http_challenges import HttpChallenges
-from gslb.control.domains.store.component import DomainStore
 from gslb.control.cluster.nodes.component import NodeMonitor
 from gslb.control.cluster.nodes.host_resources import HostMonitor
 from gslb.control.cluster.nodes.old_worker_feed import OldWorkerFeed
@@ -34,6 +32,9 @@ from gslb.control.dns.claims.component import ClaimSync
 from gslb.control.dns.dnssec.keys import DnssecKeys
 from gslb.control.dns.dnssec.signing import ZoneSigning
 from gslb.control.dns.zones.component import UpdateControl
+from gslb.control.domains.http_challenges import HttpChallenges
+from gslb.control.domains.store.component import DomainStore
+from gslb.control.domains.worker_feed import DomainFeed
 from gslb.control.failback.monitor import FailbackMonitor
 from gslb.control.failback.witnesses import Witnesses
 from gslb.control.health.breakers import BreakerControl
@@ -262,6 +263,7 @@ class Components:
             self.certificates,
             self.automatic_certificates,
             self.domains,
+            DomainFeed(plans, publisher, self.domains),
             self.http_challenges,
             passwords,
             self.regions.names,
