@@ -16,6 +16,7 @@ NS_RECORDS_MAX = 1000
 PAYLOAD_BYTES = 1232
 # Queries for these types ask for signatures, too.
 SIGNED_TYPES = frozenset({"DNSKEY", "SOA"})
+_RAW_TYPES = frozenset({"CAA", "DNSKEY", "DS"})  # those of `DnsReply.records`
 
 # Each byte that no label of a host name has becomes a backslash.
 _INVALID_BYTES = bytes((*range(33), ord("."), *range(127, 256)))
@@ -40,7 +41,7 @@ class DnsReply:
         glue: The addresses of the targets, if the reply included them.
         aliases: The names that CNAMEs pointed to, in order.
         texts: The joined strings of each TXT record.
-        records: The data of the DS or DNSKEY records.
+        records: The data of the CAA, DS or DNSKEY records.
         signers: The key tags of the signatures of the records. They aren't verified.
         nameservers: The targets of the NS records, in an answer or a referral.
         name: The name in the query.
@@ -117,7 +118,7 @@ def _build_reply(message: DNSRecord, name: str, kind: str) -> DnsReply:
         ttl_s=min(ttls) if matching else _negative_ttl(message.auth),
         aliases=tuple(owners[1:]),
         texts=tuple(b"".join(txt.data).decode("latin-1") for txt in data) if kind == "TXT" else (),
-        records=frozenset(key.data for key in data) if kind in {"DS", "DNSKEY"} else frozenset(),
+        records=frozenset(one.data for one in data) if kind in _RAW_TYPES else frozenset(),
         signers=frozenset(sig.key_tag for sig in signatures if sig.covered == message.q.qtype),
         nameservers=_nameservers(message, name) if kind == "NS" else frozenset(),
         is_authoritative=bool(message.header.aa),

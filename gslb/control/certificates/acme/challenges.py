@@ -41,6 +41,13 @@ class DnsChallenges:
         self._updates = updates
 
     async def verify_delegation(self, entry: AutomaticName) -> list[Address]:
+        """Like `verify_zone`, but also verify the CNAME of a name elsewhere."""
+        servers = await self.verify_zone(entry)
+        if entry.cname:
+            await self._verify_cname(entry)
+        return servers
+
+    async def verify_zone(self, entry: AutomaticName) -> list[Address]:
         """Rehearse a challenge with a random text, since CAs limit failed validations.
 
         Returns:
@@ -53,8 +60,6 @@ class DnsChallenges:
             configured = await self._servers(entry.zone)
             await self._wait_for_servers(entry, text, configured)
             others = await self._verify_nameservers(entry, text, configured)
-            if entry.cname:
-                await self._verify_cname(entry)
         return [*configured, *others]
 
     async def _verify_nameservers(
@@ -69,7 +74,7 @@ class DnsChallenges:
         """
         problem = f"resolvers don't reach the edges: is {entry.zone} delegated?"
         try:
-            reply = await lookup(self._resolvers(), entry.zone, "NS")
+            reply = await lookup(self.resolvers(), entry.zone, "NS")
         except NoReply as error:
             raise OrderError(f"{problem} ({error})") from None
         delegated = await self._addresses(reply.nameservers)
@@ -94,7 +99,7 @@ class DnsChallenges:
         """Verify the CNAME to our zone. A reply has it even if it denies the target (RFC 6604)."""
         problem = f"the record {entry.cname} is missing"
         try:
-            reply = await lookup(self._resolvers(), entry.queried, "TXT")
+            reply = await lookup(self.resolvers(), entry.queried, "TXT")
         except NoReply as error:
             raise OrderError(f"{problem} ({error})") from None
         if entry.record not in reply.aliases:
@@ -168,11 +173,12 @@ class DnsChallenges:
 
     async def _resolve(self, host: str, kind: str) -> tuple[str, ...]:
         try:
-            return (await lookup(self._resolvers(), host, kind)).addresses
+            return (await lookup(self.resolvers(), host, kind)).addresses
         except NoReply:
             return ()
 
-    def _resolvers(self) -> list[Address]:
+    def resolvers(self) -> list[Address]:
+        """Return the resolvers that stand in for those of the CA."""
         return list(self._plans.config.probe.resolvers) or system_resolvers()
 
 

@@ -16,22 +16,20 @@ import math
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from gslb.admin.handlers import Operations
 from gslb.common.events import emit
-from gslb.common.json_documents import JsonObject, from_json, to_json
-from gslb.common.tasks import SerialExecutor
+from gslb.common.json_documents import from_json, to_json
 from gslb.config.compile.certificate_names import AutomaticName
 from gslb.config.schema.acme import AcmeSection
 from gslb.control.certificates.acme import peers, schedule
+from gslb.control.certificates.acme.account import CaAccount, CertificateRequest, Setback
 from gslb.control.certificates.acme.challenges import Address, DnsChallenges
 from gslb.control.certificates.acme.component import AutomaticCertificates
 from gslb.control.certificates.acme.models import (
     ISSUER,
-    AccountRefused,
-    CertificateChain,
     DeactivationRequest,
     DeactivationResponse,
     HeldCertificate,
@@ -47,7 +45,6 @@ from gslb.control.certificates.acme.models import (
     SavedOrders,
     digest_of,
 )
-from gslb.control.certificates.acme.polling import OrderPoller
 from gslb.control.certificates.acme.problems import (
     failed_orders,
     failed_revocations,
@@ -55,7 +52,7 @@ from gslb.control.certificates.acme.problems import (
 )
 from gslb.control.cluster.members import DISCOVERY_S, Members
 from gslb.control.plans.component import Plans
-from gslb.errors import ChangeRefused, TlsError
+from gslb.errors import ChangeRefused
 from gslb.model import Plan
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
@@ -64,7 +61,6 @@ lazy from gslb.control.certificates.acme import envelopes
 lazy from gslb.control.certificates.acme.client import AcmeClient  # most nodes never need it
 
 TICK_S = 0.5
-CALL_MAX_S = 90.0  # for a few requests to the CA
 HEAD_START_S = 10.0  # how long an order may keep the next one waiting
 RESULTS = ("issued", "failed")
 
@@ -75,21 +71,6 @@ log = logging.getLogger("gslb.certificates")
 def connect(settings: AcmeSection, account_key: str) -> AcmeClient:
     """Open a session with the CA. The simulator replaces this function."""
     return AcmeClient(settings, account_key)
-
-
-@dataclass(frozen=True, slots=True)
-class _Setback:
-    """A failure at this edge, which another one may not have. `until` is on the monotonic clock."""
-
-    error: str = ""
-    count: int = 0
-    until: float = -math.inf
-
-    def repeated(self, error: OrderError) -> _Setback:
-        is_refusal = isinstance(error, AccountRefused)
-        pause = schedule.account_pause_s if is_refusal else schedule.check_pause_s
-        pause_s = pause(self.count + 1, error.retry_after_s)
-        return _Setback(str(error), self.count + 1, max(self.until, time.monotonic() + pause_s))
 
 
 @dataclass(slots=True)
@@ -107,7 +88,7 @@ class _Renewal:
     version: int
     window: RenewalWindow | None = None
     ask_at: float = -math.inf
-    delegation: _Setback = _Setback()
+    delegation: Setback = field(default_factory=Setback)
     error: str = ""
     is_urgent: bool = False
 
@@ -117,7 +98,11 @@ def _key_of(held: HeldCertificate) -> tuple[str, int]:
 
 
 class CertificateIssuer(Component):
-    """Obtains the certificates that are missing or due, and gives them to `certificates`."""
+    """Obtains the certificates that are missing or due, and gives them to `certificates`.
+
+    Attributes:
+        account: This edge's account at the CA. The issuer of customers' domains uses it, too.
+    """
 
     def __init__(
         self,
@@ -134,71 +119,36 @@ class CertificateIssuer(Component):
         self._challenges = challenges
         self._has_names = asyncio.Event()
 
-        self._account_key = ""
-        self._settings = ""  # see IssuerReport
-        self._attempts: dict[str, OrderAttempt] = {}
-        self._withdrawn: dict[str, int] = {}
-        self._leaks: dict[tuple[str, int], Leak] = {}  # by name and version
+        self.account = CaAccount(context, plans, connect)
+        saved = from_json(SavedOrders, self.account.saved)
+        self._attempts = dict(saved.attempts)
+        self._withdrawn = dict(saved.withdrawn)
+        self._leaks = {_key_of(leak.certificate): leak for leak in saved.leaks}
         certificates.leaked = self._leaks.keys()
-        context.directory.restore("acme", self._restore)
 
         self._renewals: dict[str, _Renewal] = {}
-        self._outage = _Setback()  # of the CA
-        self._refusal = _Setback()  # of the account
-        self._acme: AcmeSection | None = None  # to which the refusal and the registration belong
-        self._is_registered = False
-        self._unrevoked = _Setback()
+        self._unrevoked = Setback()
         self._in_use_until: dict[tuple[str, int], float] = {}  # of the leaks that are replaced
-        self._session: tuple[AcmeSection, AcmeClient] | None = None
-        self._executor = SerialExecutor("acme")
-        self._calling = asyncio.Lock()
-        self._poller = OrderPoller()
         self._ordering: set[str] = set()
         self._is_stuck = False
         self._results = Counter[str]()
 
     def configure(self, plan: Plan) -> None:
         """Forget the failures of removed names, and all of them if `acme` has changed."""
-        acme = self._plans.config.acme
-        account = acme.external_account.key_id if acme.external_account else ""
-        settings = digest_of(f"{self._source} {acme.email} {account}")
         names = self._certificates.names
-        if acme != self._acme:
-            self._acme = acme
-            self._refusal = _Setback()
-            self._is_registered = False
-        if settings != self._settings:
-            self._settings = settings
+        if self.account.configure():
             self._attempts = {}
             self._renewals = {}
-            self._outage = _Setback()
         for table in (self._attempts, self._renewals, self._withdrawn):
             for name in table.keys() - names.keys():
                 del table[name]
         if names or self._leaks:
             self._has_names.set()
 
-    @property
-    def _source(self) -> str:
-        acme = self._plans.config.acme
-        return digest_of(f"{acme.directory} {acme.profile}")
-
-    def _restore(self, document: JsonObject) -> None:
-        if not document:
-            return
-        saved = from_json(SavedOrders, document)
-        self._account_key = saved.account_key
-        self._settings = saved.settings
-        self._attempts = dict(saved.attempts)
-        self._withdrawn = dict(saved.withdrawn)
-        self._leaks.update({_key_of(leak.certificate): leak for leak in saved.leaks})
-
     def _save(self) -> None:
         leaks = list(self._leaks.values())
-        saved = SavedOrders(
-            self._account_key, self._settings, self._attempts, self._withdrawn, leaks
-        )
-        self._context.directory.save("acme", to_json(saved))
+        saved = SavedOrders(attempts=self._attempts, withdrawn=self._withdrawn, leaks=leaks)
+        self.account.save(to_json(saved))
 
     # What is due
 
@@ -219,7 +169,7 @@ class CertificateIssuer(Component):
 
     def _due_names(self) -> list[str]:
         unix_s = self._context.unix_s()
-        source = self._source
+        source = self.account.source
         return [
             name
             for name in self._certificates.names
@@ -235,12 +185,7 @@ class CertificateIssuer(Component):
         if renewal.is_urgent:
             return 0.0
         after_order_s = schedule.remaining_pause_s(self._attempt(name), self._context.unix_s())
-        return max(after_order_s, renewal.delegation.until - now, self._resumes_at - now)
-
-    @property
-    def _resumes_at(self) -> float:
-        """When this edge may use its account again, on the monotonic clock."""
-        return max(self._outage.until, self._refusal.until, self._poller.quiet_until)
+        return max(after_order_s, renewal.delegation.until - now, self.account.pause_s(now))
 
     def _may_order(self, name: str, now: float) -> bool:
         """Return whether no pause is running, and no newer certificate is on its way."""
@@ -280,20 +225,19 @@ class CertificateIssuer(Component):
                     await asyncio.sleep(TICK_S)
 
     async def stop(self) -> None:
-        self._executor.shutdown(wait=False, cancel_futures=True)
+        self.account.close()
 
     async def _step(self, now: float) -> AutomaticName | None:
         """Do the most urgent piece of work, or return the name to order."""
         self._merge_attempts()
+        self.account.is_needed = False
         if not self._is_informed(now):
             return None
         await self._revoke_next(now)
         due = [name for name in self._due_names() if name not in self._ordering]
         ready = [name for name in due if self._may_order(name, now)]
         has_setback = any(self._renewal(name).delegation.until > now for name in due)
-        self._is_stuck = (
-            self._outage.until > now or bool(self._refusal.error) or (has_setback and not ready)
-        )
+        self._is_stuck = self.account.is_stuck(now) or (has_setback and not ready)
 
         # Names that have failed come last, so that they can't hold up the others.
         ready.sort(
@@ -302,58 +246,45 @@ class CertificateIssuer(Component):
         name = next(filter(self._is_own_turn, ready), None)
         try:
             if name is not None and not self._needs_window(name, now):
+                self.account.is_needed = True
                 return self._certificates.names[name]
             for candidate in [name] if name else self._certificates.names:
                 if self._needs_window(candidate, now) and self._is_own_turn(candidate):
                     await self._fetch_window(candidate)
                     break
         except OrderError as error:
-            self._record_outage(error)
+            self.account.record_outage(error)
         return None
 
     async def _register_early(self, now: float) -> None:
-        if self._certificates.names and not self._is_registered and now >= self._resumes_at:
+        account = self.account
+        if self._certificates.names and not account.is_registered and not account.pause_s(now):
             try:
-                await self._register()
+                await self.account.register()
             except OrderError as error:
-                self._record_outage(error)
-
-    def _record_outage(self, error: OrderError) -> None:
-        if str(error) not in {self._outage.error, self._refusal.error}:
-            emit(log, "certificate", "CA", "unusable", f"the CA can't be used: {error}")
-        if isinstance(error, AccountRefused):
-            self._refusal = self._refusal.repeated(error)
-            self._outage = _Setback()
-            self._is_registered = False
-        else:
-            self._outage = self._outage.repeated(error)
-        self._session = None
-
-    def _end_outage(self) -> None:
-        """Note that the CA works. A pause runs on: another order may have been told to wait."""
-        self._outage = _Setback(until=self._outage.until)
+                self.account.record_outage(error)
 
     def _needs_window(self, name: str, now: float) -> bool:
         held = self._certificates.newest.get(name)
         return (
             held is not None
-            and held.public.source == self._source
+            and held.public.source == self.account.source
             and self._context.unix_s() < held.info.expires
             and not self._is_withdrawn(name)
-            and now >= max(self._renewal(name).ask_at, self._outage.until)
+            and now >= max(self._renewal(name).ask_at, self.account.outage.until)
         )
 
     async def _fetch_window(self, name: str) -> None:
         """Ask the CA when to renew. If it doesn't answer, its last advice or the lifetime counts."""
         renewal = self._renewal(name)
         chain = self._certificates.newest[name].public.chain
-        ca = await self._connect()
+        ca = await self.account.session()
         try:
-            renewal.window = await self._call(partial(ca.renewal_window, chain))
+            renewal.window = await self.account.call(partial(ca.renewal_window, chain))
         except OrderError as error:
             log.warning("can't ask when to renew the certificate for %s: %s", name, error)
         renewal.ask_at = time.monotonic() + schedule.window_check_interval_s(renewal.window)
-        self._end_outage()
+        self.account.end_outage()
 
     # Orders
 
@@ -372,10 +303,10 @@ class CertificateIssuer(Component):
                     self._log_failure(name, error)
                 renewal.delegation = renewal.delegation.repeated(error)
                 return
-            renewal.delegation = _Setback()
-            if not is_urgent and time.monotonic() < self._resumes_at:
+            renewal.delegation = Setback()
+            if not is_urgent and self.account.pause_s(time.monotonic()):
                 return
-            ca = await self._register()
+            ca = await self.account.register()
 
             # The other edges have had time to report what they are doing.
             self._merge_attempts()
@@ -386,7 +317,7 @@ class CertificateIssuer(Component):
             if is_urgent or (has_turn and self._may_order(name, time.monotonic())):
                 await self._order(ca, entry, servers, renewal)
         except OrderError as error:
-            self._record_outage(error)
+            self.account.record_outage(error)
         finally:
             self._ordering.remove(name)
 
@@ -397,21 +328,29 @@ class CertificateIssuer(Component):
         name = entry.name
         attempt = schedule.started(self._attempt(name), renewal.version, self._context.unix_s())
         self._record(name, attempt)
+
+        def show(error: str) -> None:
+            if error != renewal.error:
+                renewal.error = error
+                self._log_failure(name, OrderError(error))
+
+        request = CertificateRequest(
+            name,
+            self._certificates.newest.get(name),
+            lambda order: self._challenges.answered(entry, order.text, servers),
+            show,
+        )
         try:
-            new = await self._issue(ca, entry, servers, renewal)
+            new = await self.account.issue(ca, request, self._results)
         except OrderError as error:
-            self._results["failed"] += 1
             self._record(
                 name, schedule.failed(attempt, error.retry_after_s, self._context.unix_s())
             )
             renewal.error = str(error)
             self._log_failure(name, error)
-            self._session = None  # the CA may have forgotten the account
             if error.affects_all:
                 raise
             return
-        self._results["issued"] += 1
-        self._end_outage()
         text = f"obtained the certificate {new.info.label}"
         emit(log, "certificate", name, "issued", text, level=logging.INFO)
         self._certificates.add([new])
@@ -421,36 +360,6 @@ class CertificateIssuer(Component):
             self._renewal(
                 name
             ).error = "the new one is already due for renewal: is the clock right?"
-
-    async def _issue(
-        self, ca: AcmeClient, entry: AutomaticName, servers: list[Address], renewal: _Renewal
-    ) -> HeldCertificate:
-        """Lead one order to its checked certificate, which has a new key. Raises OrderError."""
-        name = entry.name
-        source = self._source
-        old = self._certificates.newest.get(name)
-        replaced_chain = old.public.chain if old and old.public.source == source else ""
-        key, request = envelopes.new_request(name)
-        order = await self._call(partial(ca.begin, name, replaced_chain))
-
-        def show(error: str) -> None:
-            if error != renewal.error:
-                renewal.error = error
-                self._log_failure(name, OrderError(error))
-
-        async with self._challenges.answered(entry, order.text, servers):
-            advance = partial(self._call, partial(ca.advance, order, request))
-            chain = await self._poller.wait_for_chain(advance, show)
-        try:
-            info = envelopes.check_chain(name, chain, key)
-        except TlsError as error:
-            raise OrderError(f"the certificate that the CA has issued {error}") from None
-        if info.not_before > self._context.unix_s() + schedule.POSTDATED_MAX_S:
-            raise OrderError(
-                "the certificate that the CA has issued isn't valid yet: is the clock right?"
-            )
-        version = schedule.new_version(chain, info, self._certificates.version_of(name))
-        return HeldCertificate(CertificateChain(name, version, source, chain), key, info)
 
     def _record(self, name: str, attempt: OrderAttempt) -> None:
         self._attempts[name] = attempt
@@ -472,13 +381,13 @@ class CertificateIssuer(Component):
         leak = self._leaks[key]
         held = leak.certificate
         try:
-            ca = await self._connect()
-            await self._call(partial(ca.revoke, held.public.chain, held.key))
+            ca = await self.account.session()
+            await self.account.call(partial(ca.revoke, held.public.chain, held.key))
         except OrderError as error:
             self._unrevoked = self._unrevoked.repeated(error)
             self._leaks[key] = self._leaks.pop(key)  # so that it can't hold up the others
             return
-        self._unrevoked = _Setback()
+        self._unrevoked = Setback()
         self._leaks[key] = replace(leak, is_revoked=True)
         self._save()
         text = f"the certificate {held.info.label} was revoked"
@@ -505,47 +414,6 @@ class CertificateIssuer(Component):
                 self._in_use_until.pop((name, version), None)
                 self._save()
 
-    # The CA
-
-    async def _connect(self) -> AcmeClient:
-        settings = self._plans.config.acme
-        if not self._account_key:
-            node_key = self._plans.config.secrets.node
-            self._account_key = (
-                envelopes.account_key_of(node_key) if node_key else envelopes.new_key()
-            )
-            self._save()
-        if self._session is None or self._session[0] != settings:
-            self._session = (
-                settings,
-                await self._call(partial(connect, settings, self._account_key)),
-            )
-        return self._session[1]
-
-    async def _register(self) -> AcmeClient:
-        """Return a session that has an account. Raises OrderError."""
-        settings = self._acme
-        ca = await self._connect()
-        await self._call(partial(ca.register, self._context.node))
-        if not self._is_registered and settings == self._acme:
-            self._is_registered = True
-            self._outage = self._refusal = _Setback()
-        return ca
-
-    async def _call[T](self, work: Callable[[], T]) -> T:
-        """Run blocking requests to the CA in a thread."""
-        # The CA limits accounts and orders, so a crash must not lose the key or the last attempt.
-        await self._context.directory.wait_until_saved("acme")
-        try:
-            async with self._calling, asyncio.timeout(CALL_MAX_S):
-                return await asyncio.get_running_loop().run_in_executor(self._executor, work)
-        except TimeoutError:
-            # The thread may hang on a response that trickles in, so later calls get another one.
-            self._executor.shutdown(wait=False)
-            self._executor = SerialExecutor("acme")
-            text = f"it doesn't respond within {CALL_MAX_S:.0f} s"
-            raise OrderError(text, affects_all=True) from None
-
     # Reports between edges
 
     def report(self) -> Mapping[str, object]:
@@ -560,7 +428,7 @@ class CertificateIssuer(Component):
         }
         return {
             ISSUER.name: {
-                "settings": self._settings,
+                "settings": self.account.settings,
                 "attempts": attempts,
                 "is_busy": bool(self._ordering),
                 "is_stuck": self._is_stuck,
@@ -571,7 +439,7 @@ class CertificateIssuer(Component):
         """Adopt the newer records of other edges, so that their pauses outlast them."""
         before = dict(self._attempts)
         for peer in self._certificates.peers:
-            if peer.issuer is None or peer.issuer.settings != self._settings:
+            if peer.issuer is None or peer.issuer.settings != self.account.settings:
                 continue
             for name in self._certificates.names if peer.issuer.attempts else ():
                 attempt = peer.issuer.attempts.get(digest_of(name))
@@ -605,7 +473,7 @@ class CertificateIssuer(Component):
         if body.revoke:
             held = self._certificates.newest[name]
             self._leaks.setdefault(_key_of(held), Leak(held, body.author))
-            self._unrevoked = _Setback()
+            self._unrevoked = Setback()
             self._has_names.set()
         if name in self._certificates.names:
             self._withdrawn[name] = self._certificates.version_of(name)
@@ -625,8 +493,8 @@ class CertificateIssuer(Component):
         self._preview_deactivation(body)
         key = envelopes.account_key_of(body.node_key)
         try:
-            ca = await self._call(partial(connect, self._plans.config.acme, key))
-            had_account = await self._call(ca.deactivate)
+            ca = await self.account.call(partial(connect, self._plans.config.acme, key))
+            had_account = await self.account.call(ca.deactivate)
         except OrderError as error:
             raise ChangeRefused(f"it was not deactivated: {error}", 409, "node_key") from None
         if had_account:
@@ -639,8 +507,7 @@ class CertificateIssuer(Component):
         if self._is_cut_off:
             return "Redis is unreachable"
         renewal = self._renewal(name)
-        unusable = self._outage.error or self._refusal.error
-        if error := renewal.delegation.error or unusable or renewal.error:
+        if error := renewal.delegation.error or self.account.error or renewal.error:
             return error
         issuers = (peer.issuer for peer in self._certificates.peers)
         is_in_progress = self._ordering or any(issuer and issuer.is_busy for issuer in issuers)
@@ -658,7 +525,7 @@ class CertificateIssuer(Component):
 
     @property
     def _account_error(self) -> str:
-        return self._refusal.error if self._certificates.names else ""
+        return self.account.refusal.error if self._certificates.names else ""
 
     def describe(self) -> IssuerStatus:
         now = time.monotonic()

@@ -54,6 +54,11 @@ def is_overdue(info: CertificateInfo, now: float) -> bool:
     return info.expires - now < TICKET_SHARE * info.lifetime_s
 
 
+def is_urgent(left_s: float, lifetime_s: float) -> bool:
+    """Return whether an automatic certificate that wasn't renewed causes a page."""
+    return left_s < min(PAGE_SHARE * lifetime_s, PAGE_MAX_S)
+
+
 def unrenewed_certificates(in_use: Mapping[str, CertificateInfo], now: float) -> Iterator[Problem]:
     """Report the certificates that should have been replaced. Shortly before expiry, this pages."""
     for name, info in in_use.items():
@@ -62,7 +67,7 @@ def unrenewed_certificates(in_use: Mapping[str, CertificateInfo], now: float) ->
         left_s = info.expires - now
         expiry = describe_expiry(left_s)
         headline = f"The certificate for {name} wasn't renewed at {{nodes}}, and {expiry}"
-        pages = left_s < min(PAGE_SHARE * info.lifetime_s, PAGE_MAX_S)
+        pages = is_urgent(left_s, info.lifetime_s)
         yield Problem(
             "certificate_renewal", Subject(service=name), headline, level="page" if pages else None
         )

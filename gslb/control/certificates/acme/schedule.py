@@ -5,7 +5,12 @@
 
 from hashlib import sha256
 
-from gslb.control.certificates.acme.models import HeldCertificate, OrderAttempt, RenewalWindow
+from gslb.control.certificates.acme.models import (
+    HeldCertificate,
+    OrderAttempt,
+    OrderError,
+    RenewalWindow,
+)
 from gslb.control.certificates.problems import DAY_S, SHORT_LIFETIME_S
 from gslb.http.tls.material import CertificateInfo
 
@@ -20,6 +25,7 @@ CHECK_PAUSES_S = (5, 10, 20, 40, 80, 160, 300)
 # The pauses after the CA has refused an account.
 ACCOUNT_PAUSES_S = (MINUTE_S, 4 * MINUTE_S, 16 * MINUTE_S, HOUR_S)
 RETRY_AFTER_MAX_S = 7 * DAY_S  # the longest window of Let's Encrypt's limits
+ACCOUNT_LIMIT_MAX_S = 3 * HOUR_S  # the window of its limit on the orders of an account
 # The pause after a successful order, in case the CA wants each new certificate renewed at once.
 SUCCESS_PAUSE_S = HOUR_S
 # How often the CA is asked for the renewal window (RFC 9773 §4.3).
@@ -27,6 +33,7 @@ WINDOW_CHECK_S = 6 * HOUR_S
 WINDOW_CHECK_MIN_S = MINUTE_S
 WINDOW_CHECK_MAX_S = DAY_S
 _TIE_BREAKERS = 1 << 16
+_NAME_SHOWN_MIN = 40  # characters
 
 
 def new_version(chain: str, info: CertificateInfo, previous: int) -> int:
@@ -42,15 +49,22 @@ def new_version(chain: str, info: CertificateInfo, previous: int) -> int:
 def renewal_time(certificate: HeldCertificate, window: RenewalWindow | None = None) -> float:
     """Return when to renew a certificate: in the CA's window, or else by its lifetime."""
     info = certificate.info
-    lifetime_s = info.lifetime_s
+    return renewal_time_of(certificate.version, info.not_before, info.expires, window)
+
+
+def renewal_time_of(
+    version: int, not_before: float, expires: float, window: RenewalWindow | None
+) -> float:
+    """Return the `renewal_time` of a certificate that isn't in memory."""
+    lifetime_s = expires - not_before
     if window is None:
-        return info.not_before + lifetime_s * (1 / 2 if lifetime_s < SHORT_LIFETIME_S else 2 / 3)
+        return not_before + lifetime_s * (1 / 2 if lifetime_s < SHORT_LIFETIME_S else 2 / 3)
 
     # The point in the window is random (RFC 9773 §4.2), but the same at every edge.
-    share = certificate.version % _TIE_BREAKERS / _TIE_BREAKERS
+    share = version % _TIE_BREAKERS / _TIE_BREAKERS
     suggested = window.start + share * (window.end - window.start)
     # Whatever the CA suggests, operators need time to repair a renewal that fails.
-    return min(suggested, info.expires - lifetime_s / 4)
+    return min(suggested, expires - lifetime_s / 4)
 
 
 def window_check_interval_s(window: RenewalWindow | None) -> float:
@@ -112,6 +126,19 @@ def check_pause_s(failures: int, retry_after_s: float = 0.0) -> float:
 def account_pause_s(failures: int, retry_after_s: float) -> float:
     """Return the pause after so many refusals of an account in a row."""
     return max(_pause_s(ACCOUNT_PAUSES_S, failures), min(retry_after_s, RETRY_AFTER_MAX_S))
+
+
+def account_limit_s(error: OrderError, name: str) -> float:
+    """Return how long an order's failure pauses all orders of the account; 0 if it doesn't.
+
+    ACME has one type of error for all limits, so only the CA's explanation tells them apart. That
+    of a limit on a name has the name or its domain, or speaks of the "exact set" of names (Boulder's
+    ratelimits/limiter.go). Of a long name, the error has only the beginning.
+    """
+    signs = name[:_NAME_SHOWN_MIN], ".".join(name.split(".")[-2:]), "exact set"
+    if error.kind != "rateLimited" or error.affects_all or any(s in str(error) for s in signs):
+        return 0.0
+    return min(error.retry_after_s or MINUTE_S, ACCOUNT_LIMIT_MAX_S)
 
 
 def _pause_s(pauses_s: tuple[int, ...], failures: int) -> int:

@@ -7,7 +7,7 @@ import pytest
 from gslb.common.resolver.client import NoReply
 from gslb.common.resolver.dns_query import DnsReply
 from gslb.config.compile.certificate_names import AutomaticName
-from gslb.control.certificates.acme import challenges, issuer, polling
+from gslb.control.certificates.acme import account, challenges, polling
 from gslb.control.dns.zones.component import CHALLENGE_LIFETIME_MS
 
 RESOLVER = "192.0.2.53", 53
@@ -41,7 +41,7 @@ class Dns:
 
 
 def test_a_record_outlasts_the_slowest_order():
-    slowest_s = challenges.TRANSFER_MAX_S + polling.ORDER_MAX_S + issuer.CALL_MAX_S
+    slowest_s = challenges.TRANSFER_MAX_S + polling.ORDER_MAX_S + account.CALL_MAX_S
     assert slowest_s < CHALLENGE_LIFETIME_MS / 1000
 
 
