@@ -839,6 +839,18 @@ _ALL = (
         ("result",),
     ),
     _control(
+        "gslb_domains",
+        "gauge",
+        "Customers' domains that this edge knows, by [state](tls.md#customers-domains).",
+        ("service", "state"),
+    ),
+    _control(
+        "gslb_domain_orders_total",
+        "counter",
+        "Orders that this edge has placed for customers' domains, by result: `issued` or `failed`.",
+        ("result",),
+    ),
+    _control(
         "gslb_spans_total",
         "counter",
         "Spans of `tracing`, by result: `exported` or `dropped`.",

@@ -3,7 +3,7 @@
 import re
 from typing import Annotated
 
-from annotated_types import MaxLen
+from annotated_types import Ge, Le, MaxLen
 from pydantic import AfterValidator, Field
 
 from gslb.config.schema.alerts import Mailbox
@@ -78,4 +78,11 @@ class AcmeSection(Section):
     profile: Name | None = Field(
         None,
         description="the CA's certificate profile, such as `shortlived`; default: the CA's choice",
+    )
+    order_limit: Annotated[int, Ge(3), Le(1_000_000)] = Field(
+        300,
+        description=(
+            "the orders that the CA allows an account in 3 hours; new domains of customers take at "
+            "most two thirds of them"
+        ),
     )

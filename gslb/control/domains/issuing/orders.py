@@ -1,0 +1,224 @@
+"""Orders the certificate of one domain, and records the result for all edges."""
+
+import contextlib
+import logging
+import time
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import AbstractAsyncContextManager
+from dataclasses import replace
+
+from gslb.common.events import emit
+from gslb.common.json_documents import to_json
+from gslb.common.report_fields import ReportType
+from gslb.config.compile.certificate_names import delegated_name
+from gslb.control.certificates.acme import schedule
+from gslb.control.certificates.acme.account import CaAccount, CertificateRequest, Setback
+from gslb.control.certificates.acme.challenges import Address, DnsChallenges
+from gslb.control.certificates.acme.models import OrderAttempt, OrderError
+from gslb.control.domains.http_challenges import HttpChallenges, NodesNotReady
+from gslb.control.domains.issuing import allowance
+from gslb.control.domains.issuing.allowance import OrderLedger, OrderRank
+from gslb.control.domains.issuing.census import DomainCensus
+from gslb.control.domains.issuing.destination import DomainVerdict
+from gslb.control.domains.issuing.progress import (
+    QUEUED,
+    UNAVAILABLE,
+    DomainProgress,
+    DomainState,
+    delay_of,
+)
+from gslb.control.domains.models import Domain
+from gslb.control.domains.store.component import DomainStore
+from gslb.control.plans.component import Plans
+from gslb.runtime.context import NodeContext
+lazy from gslb.control.certificates.acme.client import AcmeClient, AcmeOrder
+
+# If the CA fails to connect for so many customers in a row, the fault is ours, such as a firewall.
+UNREACHED_MIN = 3
+_SAVED_LEDGER = ReportType(OrderLedger, default=OrderLedger())
+
+log = logging.getLogger("gslb.certificates")
+
+
+class DomainOrders:
+    """Places the orders that the issuer has chosen.
+
+    Attributes:
+        ledger: See OrderLedger. It is saved in the state file `acme`.
+        results: How many orders were "issued", and how many have "failed".
+    """
+
+    def __init__(
+        self,
+        context: NodeContext,
+        plans: Plans,
+        store: DomainStore,
+        account: CaAccount,
+        http: HttpChallenges,
+        dns: DnsChallenges,
+    ) -> None:
+        self._context = context
+        self._plans = plans
+        self._store = store
+        self._account = account
+        self._http = http
+        self._dns = dns
+        self.ledger = _SAVED_LEDGER.parse(account.saved.get("domains"))
+        self.results = Counter[str]()
+        # Why our side can't answer challenges, by service and by whether they are those of HTTP.
+        self._unready: dict[tuple[str, bool], Setback] = {}
+        # By service, the customers for whom the CA hasn't reached it since its last success.
+        self._unreached: dict[str, set[str]] = {}
+
+    # Records
+
+    def update_ledger(self, others: list[OrderLedger]) -> None:
+        """Adopt the pauses of the other edges and of the account."""
+        account, unix_s = self._account, self._context.unix_s()
+        ledger = self.ledger
+        if ledger.settings != account.settings or not ledger.is_plausible(unix_s):
+            ledger = OrderLedger(account.settings)
+        for other in (ledger.limited(account.limited_until_s), *others):
+            if other != ledger:
+                ledger = ledger.merged(other, unix_s)
+        account.limited_until_s = ledger.limited_until_s
+        self._save(ledger)
+
+    def _save(self, ledger: OrderLedger) -> None:
+        if ledger != self.ledger:
+            self.ledger = ledger
+            self._account.save({"domains": to_json(ledger)})
+
+    def progress(self, domain: Domain) -> DomainProgress:
+        """Return the stored progress, with the last order that still counts."""
+        progress = self._store.progress(domain.name)
+        version = domain.certificate.version if domain.certificate else 0
+        if progress.settings != self._account.settings or progress.attempt.version < version:
+            progress = replace(
+                progress, delay="", attempt=OrderAttempt(), settings=self._account.settings
+            )
+        if not version and (last := self.ledger.last_order(domain.name)) > progress.attempt:
+            return replace(progress, attempt=last)
+        return progress
+
+    async def record(self, domain: Domain, **changes: object) -> None:
+        """Change some fields of a domain's progress."""
+        progress = replace(self.progress(domain), **changes)  # type: ignore[arg-type]  # by name
+        await self._store.put_progress(domain.name, progress)
+
+    async def _record_attempt(self, domain: Domain, attempt: OrderAttempt, delay: str) -> None:
+        if domain.certificate is None:
+            self._save(self.ledger.with_order(domain.name, attempt, self._context.unix_s()))
+        await self.record(domain, attempt=attempt, delay=delay)
+
+    # Our side of the challenge
+
+    def unready_s(self, domain: Domain, verdict: DomainVerdict, now: float) -> float:
+        """Return how long a domain waits, because our nodes have failed for its service."""
+        return self._unready.get((domain.service, verdict.by_http), Setback()).until - now
+
+    def forget_setbacks(self) -> None:
+        self._unready.clear()
+        self._unreached.clear()
+
+    def _note_unready(self, domain: Domain, verdict: DomainVerdict, error: OrderError) -> None:
+        key = domain.service, verdict.by_http
+        setback = self._unready.get(key, Setback())
+        if str(error) != setback.error:
+            text = f"can't obtain certificates for the domains of {domain.service}: {error}"
+            emit(log, "certificate", domain.service, "failed", text)
+        if time.monotonic() >= setback.until:  # orders that fail together count once
+            self._unready[key] = setback.repeated(error)
+
+    async def rehearse(self, domain: Domain, verdict: DomainVerdict) -> list[Address] | None:
+        """Return the name servers for a DNS challenge, if any; None if our side would fail."""
+        if self.unready_s(domain, verdict, time.monotonic()) <= 0:
+            try:
+                if verdict.by_http:
+                    self._http.verify_nodes(domain, at_front_door=verdict.at_front_door)
+                    return []
+                entry = delegated_name(domain.name, domain.service, self._plans.plan)
+                return await self._dns.verify_zone(entry)
+            except OrderError as error:
+                self._note_unready(domain, verdict, error)
+        await self.record(domain, delay=UNAVAILABLE)
+        return None
+
+    # The order
+
+    async def place(
+        self,
+        ca: AcmeClient,
+        domain: Domain,
+        verdict: DomainVerdict,
+        servers: list[Address],
+        rank: OrderRank,
+    ) -> None:
+        """Order a certificate, and store it. The order is on record before the CA hears of it."""
+        name, unix_s = domain.name, self._context.unix_s
+        if rank is not OrderRank.RENEWAL:
+            self._save(self.ledger.charged(self._plans.config.acme.order_limit, unix_s()))
+        version = domain.certificate.version if domain.certificate else 0
+        attempt = allowance.started(self.progress(domain).attempt, version, unix_s())
+        await self._record_attempt(domain, attempt, "")
+
+        def answered(order: AcmeOrder) -> AbstractAsyncContextManager[None]:
+            if not order.text:
+                return contextlib.nullcontext()
+            if verdict.by_http:
+                at_front_door = verdict.at_front_door
+                return self._http.answered(
+                    domain, order.token, order.text, at_front_door=at_front_door
+                )
+            entry = delegated_name(name, domain.service, self._plans.plan)
+            return self._dns.answered(entry, order.text, servers)
+
+        old = (await self._store.certificates([name])).get(name)
+        request = CertificateRequest(name, old, answered, lambda _: None, verdict.by_http)
+        try:
+            new = await self._account.issue(ca, request, self.results)
+        except OrderError as error:
+            # The history is the operator's: thousands of customers would displace its events.
+            log.warning("can't obtain a certificate for %s: %s", name, error)
+            failed = schedule.failed(attempt, error.retry_after_s, unix_s())
+            await self._record_attempt(domain, failed, self._blame(domain, verdict, error))
+            return
+        log.info("obtained the certificate %s", new.info.label)
+        self._unready.pop((domain.service, verdict.by_http), None)
+        if verdict.by_http:
+            self._unreached.pop(domain.service, None)
+        await self._store.put_certificate(new)
+        attempt = schedule.succeeded(attempt, new, unix_s())
+        progress = DomainProgress(attempt=attempt, settings=self._account.settings)
+        await self._store.put_progress(name, progress)
+
+    def _blame(self, domain: Domain, verdict: DomainVerdict, error: OrderError) -> str:
+        """Pause whatever else would fail alike, and return `DomainProgress.delay`."""
+        if isinstance(error, NodesNotReady):
+            self._note_unready(domain, verdict, error)
+            return UNAVAILABLE
+        if error.affects_all:
+            if self._account.outage.until <= time.monotonic() or error.retry_after_s:
+                self._account.record_outage(error)
+            return UNAVAILABLE
+        self._account.end_outage()
+        if schedule.account_limit_s(error, domain.name):
+            return QUEUED
+        if verdict.by_http and error.kind in {"connection", "unauthorized"}:
+            customers = self._unreached.setdefault(domain.service, set())
+            if len(customers) < UNREACHED_MIN:
+                customers.add(".".join(domain.name.split(".")[-2:]))
+        return delay_of(error.kind)
+
+    def faults(self, census: DomainCensus) -> Iterator[str]:
+        """Yield the faults of ours because of which domains are waiting for certificates."""
+        ordering = {service for service, state in census.pending if state is DomainState.ORDERING}
+        if ordering and self._account.error:
+            yield self._account.error
+        for (service, _), setback in self._unready.items():
+            if service in ordering:
+                yield setback.error
+        for service, customers in self._unreached.items():
+            if len(customers) >= UNREACHED_MIN and census.pending[service, DomainState.FAILED]:
+                yield f"the CA doesn't reach {service}: is port 80 open to all countries?"
