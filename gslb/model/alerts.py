@@ -20,7 +20,7 @@ KnownRuleName = Literal[
     "server_slow", "server_failing", "watcher_down", "claims_unready", "claims_invalid",
     "delegation", "dnssec_ds", "certificate_renewal", "capacity_short", "flapping",
     "config_refused", "geo_database_old", "scaling_suspended", "receiver_failing", "process_failed",
-    "password_file", "sign_on_open", "tracing_failing",
+    "password_file", "sign_on_open", "tracing_failing", "domain_conflict",
 ]  # fmt: skip
 # mypy checks the names in our code. At run time, a name may come from another version of gslb, and
 # must not make a whole report, response or file invalid.

@@ -230,7 +230,7 @@ class RuleTraits:
     measures_requests: bool = False
     fails_requests: bool = False
     in_impact: Literal["effect", "cause"] | None = None
-    command: Literal["drain", "servers", "servers scaling", "zone claims"] | None = None
+    command: Literal["domains", "drain", "servers", "servers scaling", "zone claims"] | None = None
     spares_mirrors: bool = False
     blocks_drills: bool = False
     is_daily: bool = False
@@ -483,6 +483,12 @@ class RulesSection(Section):
         ExpiryRule(for_s=600.0),
         "a certificate expires soon, or can't be obtained. It pages if it has expired; for an "
         "automatic or short-lived certificate, shortly before that",
+    )
+    domain_conflict: AlertRule = _row(
+        AlertRule(for_s=600.0),
+        "customers' domains aren't served, because the configuration covers their names, or their "
+        "service takes no domains",
+        RuleTraits(command="domains"),
     )
     password_file: AlertRule = _row(
         AlertRule(for_s=30.0),

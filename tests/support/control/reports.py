@@ -309,6 +309,17 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             ["abcdefgh", "shop.customer.example", service, f"{'t' * 43}.{'k' * 43}"]
         ],
         "answered_challenges": ["abcdefgh"],
+        "domain_orders": {
+            "ledger": {
+                "settings": "abcdefgh",
+                "full_at_ms": int(unix_s * 1000),
+                "limited_until_s": 0,
+                "recent": {"abcdefgh": [0, 1, int(unix_s), 60]},
+            },
+            "is_stuck": False,
+            "ordering": ["abcdefgh"],
+            "repeated": {"shop.customer.example": int(unix_s * 1000)},
+        },
         "certificate_orders": {
             "settings": "abcdefgh",
             "attempts": {"abcdefgh": [1, 1, int(unix_s), 60]},

@@ -47,7 +47,7 @@ BY_NO_CLIENT = {
     "claims_unready", "claims_invalid", "delegation", "dnssec_ds", "certificate_renewal",
     "capacity_short", "flapping", "config_refused", "geo_database_old", "scaling_suspended",
     "receiver_failing", "process_failed", "discovery_rotating", "password_file", "sign_on_open",
-    "tracing_failing",
+    "tracing_failing", "domain_conflict",
 }  # fmt: skip
 
 
