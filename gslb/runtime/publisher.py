@@ -147,6 +147,7 @@ class Publisher:
 
     def renew(self, message: Message) -> None:
         """Send a message of a type in BULK, which replaces the last one of that type."""
+        self._unencoded.pop(type(message), None)  # it may build on one that is waiting, too
         self._unencoded[type(message)] = message
         self.settle()
 

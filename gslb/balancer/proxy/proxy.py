@@ -203,8 +203,7 @@ class Proxy:
             self._handler_type(is_traced=False),
         )
         self._long_connections = LongConnections(self._shared)
-        if domains is not None:
-            domains.changed.connect(self._follow_domains)
+        runtime.domains.changed.connect(self._follow_domains)
 
         clear_loads(self._cells, self._counters(plan).slots)
         self._world = World(plan, Status())

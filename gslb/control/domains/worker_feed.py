@@ -56,9 +56,8 @@ class DomainFeed(Component):
             return
         self._config = self._plans.config
         if self._serial is None and any(one.takes_domains for one in plan.services.values()):
-            self._publish(
-                ()
-            )  # the workers may still have the domains of an earlier control process
+            # Even an empty table is needed, since workers may have that of an earlier control.
+            self._publish([DomainTable.of(self._row(name, None) for name in self._store.domains)])
 
         before = self._conflicting
         self._conflicting = set(filter(self._has_conflict, self._store.domains))

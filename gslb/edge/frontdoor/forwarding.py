@@ -101,7 +101,7 @@ class ForwardingProxy(Proxy):
         default_buffer_bytes: int,
         clients: ClientConnections,
         control: ControlChannel,
-        domains: CustomerDomains | None,
+        domains: CustomerDomains,
     ) -> None:
         """Create the proxy inside a running event loop. See Proxy and `steer` for the arguments."""
         self.limit = ForwardLimit(world.plan.forwarding.max_rate)

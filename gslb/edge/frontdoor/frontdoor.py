@@ -91,7 +91,7 @@ class FrontDoor(RedirectServer):
             default_buffer_bytes=default_buffer_bytes,
             clients=self.clients,
             control=control,
-            domains=domains,
+            domains=self.domains,
         )
         self.limit_log = self.proxy.runtime.limit_log
         self._start_hold = self.proxy.runtime.start_hold

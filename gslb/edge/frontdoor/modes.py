@@ -6,7 +6,7 @@ and cookies to another host. The signature of a presigned URL covers its host.
 
 So `auto` redirects only a GET or HEAD for a page, and the POST of a form from another origin. A GET
 without `Accept` or `Sec-Fetch-Mode` counts as one for a page, because browsers send the latter only
-over HTTPS. `is_forwarded` has the exceptions.
+over HTTPS. `is_forwarded` has the exceptions. A customer's domain is forwarded in every mode.
 """
 
 import re

@@ -142,10 +142,10 @@ class _Connection(RedirectConnection):
 
     def _accept(self, data: bytes, head: RequestHead) -> None:
         domains = self.runtime.domains
-        is_own = head.target in domains.own_paths
-        if (is_own and (head.target in REGION_PATHS or domains.is_challenge(head))) or (
-            self._is_signed_for_https(head)
-        ):
+        is_own = head.target in domains.own_paths and (
+            head.target in REGION_PATHS or domains.is_challenge(head)
+        )
+        if is_own or self._is_signed_for_https(head):
             fields_end = head.end - 2
             # Close afterwards, because the next request may be anybody's.
             last_request = data[:fields_end] + b"Connection: close\r\n" + data[fields_end:]
