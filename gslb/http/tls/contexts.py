@@ -65,6 +65,8 @@ _INVALID_PURPOSE = 26
 
 # The certificates for one name, with different types of keys. OpenSSL picks one for each client.
 Alternatives = tuple[CertifiedKey, ...]
+type _ContextCache = Callable[[Alternatives], ssl.SSLContext | None]
+type _DomainFinder = Callable[[str], DomainRow | None]
 
 log = logging.getLogger("gslb.worker")
 
@@ -105,6 +107,10 @@ class _HideNameErrors:
             self._previous(error)
 
 
+def _no_domain(_name: str, /) -> DomainRow | None:
+    return None
+
+
 class TlsTerminator:
     """Holds the TLS settings and the certificates of one listener.
 
@@ -125,9 +131,9 @@ class TlsTerminator:
         self.context: ssl.SSLContext = self._context_without_tickets()
 
         self._names: SniTable[Alternatives] = SniTable(())
-        self._context_of: Callable[[Alternatives], ssl.SSLContext | None] = lambda _: None
-        self._domain_context_of = self._context_of
-        self._find_domain = _no_domain
+        self._context_of: _ContextCache = lambda _: None
+        self._domain_context_of: _ContextCache = lambda _: None
+        self._find_domain: _DomainFinder = _no_domain
         # `update` remembers what it last applied, so that it can skip a call without changes.
         self._inputs: object = None
 
@@ -138,7 +144,7 @@ class TlsTerminator:
         *,
         alpn: Sequence[str] = (HTTP,),
         default_name: str | None = None,
-        find_domain: Callable[[str], DomainRow | None] | None = None,
+        find_domain: _DomainFinder = _no_domain,
     ) -> None:
         """Use these settings from the next handshake on.
 
@@ -149,7 +155,7 @@ class TlsTerminator:
         Raises:
             TlsError: OpenSSL rejects a setting. Nothing has changed in that case.
         """
-        self._find_domain = (find_domain if tls.is_automatic else None) or _no_domain
+        self._find_domain = find_domain if tls.is_automatic else _no_domain
         available = list(_prefer_valid(keys.of_listener(tls), keys.expired))
         inputs = (tls, alpn, default_name, available, keys.authorities.get(tls.client_ca))
         if inputs == self._inputs:
@@ -204,7 +210,7 @@ class TlsTerminator:
         Browsers send the requests for all names of a certificate over one HTTP/2 connection, even
         if it is a wildcard.
         """
-        name = getattr(connection, _SNI_ATTRIBUTE, None)
+        name: str | None = getattr(connection, _SNI_ATTRIBUTE, None)
         if not name:
             return True
         if (domain := self._find_domain(host)) is not None:
@@ -244,10 +250,6 @@ class TlsTerminator:
             is_required = tls.requires_client_certificate
             context.verify_mode = ssl.CERT_REQUIRED if is_required else ssl.CERT_OPTIONAL
             load_authorities(context, keys.authorities.get(tls.client_ca))
-
-
-def _no_domain(_name: str, /) -> DomainRow | None:
-    return None
 
 
 def _material_of(domain: DomainRow) -> CertifiedKey:

@@ -38,7 +38,7 @@ class DomainListener:
         rows = self.row(SHOP), self.row(BLOG), DomainRow(WAITING, APP)
         self.domains.replace(b"1", DomainTable.of(rows))
         self.terminator = TlsTerminator()
-        self.use(ListenTls((), is_automatic=True))
+        self.use(ListenTls(()))
 
     def use(self, tls):
         self.terminator.update(tls, self.keys, find_domain=self.domains.certified)
