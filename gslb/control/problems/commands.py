@@ -88,7 +88,7 @@ class CommandBuilder:
     def _inspection(self, problem: ClusterProblem) -> list[str]:
         """Return the arguments of a command that only shows more about the subject."""
         command = traits_of(problem.rule).command
-        if command == "zone claims":
+        if command in ("domains", "zone claims"):
             return command.split()
         if problem.subject.aspect == Aspect.START:  # a region that was never reached has no history
             return ["status", "--all"]

@@ -66,8 +66,8 @@ class DomainOrders:
         self._dns = dns
         self.ledger = _SAVED_LEDGER.parse(account.saved.get("domains"))
         self.results = Counter[str]()
-        # Why our side can't answer challenges, by service and by whether they are those of HTTP.
-        self._unready: dict[tuple[str, bool], Setback] = {}
+        # Why our side can't answer challenges, by service and by how the CA would come.
+        self._unready: dict[tuple[str, DomainVerdict], Setback] = {}
         # By service, the customers for whom the CA hasn't reached it since its last success.
         self._unreached: dict[str, set[str]] = {}
 
@@ -116,14 +116,14 @@ class DomainOrders:
 
     def unready_s(self, domain: Domain, verdict: DomainVerdict, now: float) -> float:
         """Return how long a domain waits, because our nodes have failed for its service."""
-        return self._unready.get((domain.service, verdict.by_http), Setback()).until - now
+        return self._unready.get((domain.service, verdict), Setback()).until - now
 
     def forget_setbacks(self) -> None:
         self._unready.clear()
         self._unreached.clear()
 
     def _note_unready(self, domain: Domain, verdict: DomainVerdict, error: OrderError) -> None:
-        key = domain.service, verdict.by_http
+        key = domain.service, verdict
         setback = self._unready.get(key, Setback())
         if str(error) != setback.error:
             text = f"can't obtain certificates for the domains of {domain.service}: {error}"
@@ -185,7 +185,7 @@ class DomainOrders:
             await self._record_attempt(domain, failed, self._blame(domain, verdict, error))
             return
         log.info("obtained the certificate %s", new.info.label)
-        self._unready.pop((domain.service, verdict.by_http), None)
+        self._unready.pop((domain.service, verdict), None)
         if verdict.by_http:
             self._unreached.pop(domain.service, None)
         await self._store.put_certificate(new)

@@ -73,6 +73,7 @@ class DomainRenewals:
                 self._checks.identities = ca.caa_identities
                 window = await account.call(partial(ca.renewal_window, held.public.chain))
                 self._setback = Setback()
+                account.end_outage()
             except OrderError as error:
                 log.warning(
                     "can't ask when to renew the certificate for %s: %s", domain.name, error
