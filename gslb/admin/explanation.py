@@ -138,6 +138,7 @@ class Explanation:
     claim_note: Annotated[
         str, doc("with `from: kubernetes`, whose claims apply to the queried name")
     ] = ""
+    domain_note: Annotated[str, doc("set if the queried name is a customer's domain")] = ""
     subnet_note: Annotated[
         str, doc("set if DNS ignores this address as a client subnet, because it is private")
     ] = ""

@@ -37,6 +37,7 @@ from gslb.config.files.texts import ConfigTexts
 from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.config.validate.notes import added_notes, all_notes
+from gslb.control.domains.changes import StoredDomains
 from gslb.control.plans.comparison.answers import SampleAnswers, answers
 from gslb.control.plans.comparison.comparison import Comparison, compare, compare_plans
 from gslb.control.rollout.models import RolloutOverview
@@ -129,12 +130,15 @@ def plan(
 
     old: Files | None
     uncompared = ""
+    domains = StoredDomains()
     if against is not None:
         old = loaded = _load(Path(against), environment)
         changes = compare_plans(loaded.plan, loaded.locator, new.plan, new.locator)
     else:
         urls = list(node_urls(directory, node).values())
-        changes = _compare_answers(_active_answers(urls), new)
+        active = _active_answers(urls)
+        changes = _compare_answers(SampleAnswers.from_response(active), new)
+        domains = StoredDomains(active.domains, active.blocked_domains)
         try:
             old = _active_files(urls, new)
         except GslbError as error:
@@ -145,13 +149,25 @@ def plan(
         text = "names that clusters claim are not compared here, but by each reload"
         new_notes.append(Remark("", text))
     preview = Preview(
-        effects=list(changes.effects()),
+        effects=[*domains.effects(new.config), *changes.effects()],
         notes=new_notes,
-        findings=list(changes.large_changes(new.config.reload.moves_max)),
+        findings=[
+            *changes.large_changes(new.config.reload.moves_max),
+            *domains.findings(new.config),
+        ],
         uncompared=uncompared,
     )
     if old is not None:
-        preview = preview.with_files(old, new)
+        preview = preview.with_files(old, new, domains)
+        if (
+            against is not None
+            and preview.values
+            and (old.config.takes_domains or new.config.takes_domains)
+        ):
+            unseen = Remark(
+                "", "customers' domains were not compared: only a running node has them"
+            )
+            preview = replace(preview, effects=[unseen, *preview.effects])
     has_changes = bool(preview.effects or preview.values or uncompared)
 
     addresses = [
@@ -175,13 +191,12 @@ def plan(
     return EXIT_FAILURE if has_changes or new.problems else EXIT_OK
 
 
-def _active_answers(urls: list[AdminUrl]) -> SampleAnswers:
+def _active_answers(urls: list[AdminUrl]) -> AnswersResponse:
     """Fetch sample answers from the first running node, or raise `NodeUnreachable`."""
     try:
-        response = request_any(urls, "/answers", AnswersResponse, timeout_s=ANSWER_MAX_S)
+        return request_any(urls, "/answers", AnswersResponse, timeout_s=ANSWER_MAX_S)
     except client.NodeUnreachable as error:
         raise client.NodeUnreachable(f"{error}. To compare with files, use --against") from None
-    return SampleAnswers.from_response(response)
 
 
 def _compare_answers(active: SampleAnswers, new: _Loaded) -> Comparison:

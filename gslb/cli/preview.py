@@ -19,6 +19,7 @@ from gslb.config.requests.changes import (
     weaker_access,
 )
 from gslb.config.schema.config import Config
+from gslb.control.domains.changes import StoredDomains
 from gslb.control.rollout.route_changes import lost_routes
 from gslb.errors import ConfigError, GslbError
 from gslb.model.findings import ConfigFinding
@@ -84,9 +85,13 @@ class Preview:
     findings: Sequence[ConfigFinding] = ()
     uncompared: str = ""
 
-    def with_files(self, old: Files, new: Files) -> Self:
-        """Add what a comparison of both configurations shows. All three commands call this."""
-        requests = request_changes(old.seen_from(new.texts.directory), new.config)
+    def with_files(self, old: Files, new: Files, domains: StoredDomains | None = None) -> Self:
+        """Add what a comparison of both configurations shows. All three commands call this.
+
+        Only `gslb plan` passes `domains`. For the others, the nodes compare their guards.
+        """
+        configs = old.seen_from(new.texts.directory), new.config
+        requests = request_changes(*(domains.as_aliases(*configs) if domains else configs))
         return replace(
             self,
             effects=[*_request_effects(requests), *self.effects],

@@ -147,7 +147,9 @@ def _print_caveats(explanation: Explanation) -> None:
                 "regions know it only if it is among its `aliases`."
             )
         )
-    for note in filter(None, (explanation.claim_note, explanation.subnet_note)):
+    for note in filter(
+        None, (explanation.domain_note, explanation.claim_note, explanation.subnet_note)
+    ):
         console.print(escape(note))
     for region in explanation.regions:
         for step in region.notes:

@@ -31,6 +31,7 @@ from gslb.config.validate.boundary import check_boundary
 from gslb.config.validate.child_zones import check_ds_records
 from gslb.config.validate.client_certificates import check_client_certificates
 from gslb.config.validate.config import check_all
+from gslb.config.validate.customer_domains import check_customer_domains
 from gslb.config.validate.empty_keys import check_empty_keys
 from gslb.config.validate.error_pages import check_error_pages
 from gslb.config.validate.failback import check_failback
@@ -171,6 +172,7 @@ def load(
         check_plaintext(main.document, regions, config)
         check_trust(main.document, regions, config)
         check_failback(main.document, config)
+        check_customer_domains(main.document, config)
     # Commands that only talk to a node pass no `keys`, and may not have compiled the zones.
     if keys is not None and config is not None and not any(one.problems for one in documents):
         check_region_names(main.document, config)

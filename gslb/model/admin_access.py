@@ -58,7 +58,7 @@ class Operator:
         if self.scope == "domains" and not self.services:
             raise ValueError("this scope needs its services: add services: [app.example.com]")
         if self.services and self.scope != "domains":
-            raise ValueError("only `scope: domains` is limited to `services`: write that scope")
+            raise ValueError("this scope isn't limited to `services`: write scope: domains")
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,3 +32,9 @@ class AnswersResponse:
     nameservers: Annotated[
         Mapping[str, tuple[str, ...]], doc("by zone, the addresses or names of its name servers")
     ] = field(default_factory=dict)
+    domains: Annotated[Mapping[str, str], doc("by customer's domain, its service")] = field(
+        default_factory=dict
+    )
+    blocked_domains: Annotated[
+        Mapping[str, str], doc("the same for those that conflict with the configuration")
+    ] = field(default_factory=dict)

@@ -75,6 +75,11 @@ class Config(ClusterFile):
         )
 
     @property
+    def takes_domains(self) -> bool:
+        """Whether any service has `customer_domains`."""
+        return any(service.customer_domains for service in self.services.values())
+
+    @property
     def shares_state(self) -> bool:
         """Whether a node may hear from others. Without `edges`, there can be any number of them."""
         is_single_node = len(self.edges) == 1 and not self.balancers

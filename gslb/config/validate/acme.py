@@ -68,7 +68,9 @@ def check_acme(document: Document, config: Config) -> None:
             f"{urlsplit(config.acme.directory).hostname}",
             "read them, and write acme: {agree_to_terms: true}",
         )
-    if regions or tcp_listeners or len(config.edges) > 1:
+    # Regions must learn the names of domains, even if only a front door has their certificates.
+    shares_domains = config.balancers and config.takes_domains
+    if regions or tcp_listeners or len(config.edges) > 1 or shares_domains:
         _check_store(document, config)
     names = _https_names(config, regions)
     for region, listener in tcp_listeners:

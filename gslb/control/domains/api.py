@@ -1,7 +1,8 @@
 """The endpoints that add, list and remove domains. admin/operators.py checks the permissions."""
 
+import contextlib
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 
 from aiohttp import web
 
@@ -16,7 +17,7 @@ from gslb.admin.operators import (
 )
 from gslb.common.signals import Signal
 from gslb.control.domains.admission import NO_SERVICE
-from gslb.control.domains.events import DomainEvents
+from gslb.control.domains.events import Action, DomainEvents
 from gslb.control.domains.issuing.progress import state_of
 from gslb.control.domains.models import DOMAINS_MAX, Domain
 from gslb.control.domains.names import domain_name
@@ -84,7 +85,8 @@ class DomainsApi(Component):
     def _details(self, domain: Domain, caller: Identity) -> DomainDetails:
         store, name = self._store, domain.name
         state: str = CONFLICT
-        if not (reason := self._conflict(name, domain.service, caller)):
+        reason = self._conflict(name, domain.service, caller)
+        if reason is None:
             state, reason = state_of(domain, store.progress(name), self._context.unix_s())
         alias = store.admission.challenge_alias(name, domain.service)
         return DomainDetails(
@@ -113,19 +115,25 @@ class DomainsApi(Component):
         known = caller.services or self._store.admission.config.services
         return ChangeRefused(str(UnknownName("service", service, known)), 404, "service")
 
+    def _missing(self, text: str) -> ChangeRefused:
+        """Only an edge that has all changes can say that a domain doesn't exist."""
+        if self._store.is_current(time.monotonic()):
+            return ChangeRefused(text, 404, "domain")
+        return ChangeRefused("this edge may lack changes made at others: try again", 503)
+
     # Reading
 
     def _get(self, request: web.Request, service: str, domain: str) -> DomainDetails:
         name, service = self._name(domain), service_name(service)
         if (found := self._stored(name, service)) is None:
-            raise ChangeRefused(f"{name} is not a domain of {service}", 404, "domain")
+            raise self._missing(f"{name} is not a domain of {service}")
         return self._details(found, request[IDENTITY])
 
     def _find(self, request: web.Request, domain: str) -> DomainDetails:
         name, caller = self._name(domain), request[IDENTITY]
         found = self._store.domains.get(name)
         if found is None or (caller.services and found.service not in caller.services):
-            raise ChangeRefused(f"there is no domain {name}", 404, "domain")
+            raise self._missing(f"there is no domain {name}")
         return self._details(found, caller)
 
     async def _list_all(self, request: web.Request, query: DomainPageQuery) -> DomainPage:
@@ -181,10 +189,9 @@ class DomainsApi(Component):
     ) -> Reply[DomainDetails]:
         wanted = self._preview_add(request, service, domain)
         is_new = wanted.name not in self._store.domains
-        added = await self._store.add(wanted.name, wanted.service)
-        if is_new:
-            self._events.record(added.name, added.service, "added", query.author)
-        else:
+        with self._recording(wanted.name, wanted.service, "added", query.author):
+            added = await self._store.add(wanted.name, wanted.service)
+        if not is_new:
             self.repeated.send(added.name)
         return Reply(self._details(added, request[IDENTITY]), 201 if is_new else 200)
 
@@ -194,6 +201,19 @@ class DomainsApi(Component):
 
     async def _remove(self, service: str, domain: str, query: DomainChangeQuery) -> RemovedDomain:
         name, service = self._name(domain), service_name(service)
-        if removed := await self._store.remove(name, service):
-            self._events.record(name, service, "removed", query.author)
-        return RemovedDomain(name, service, removed)
+        with self._recording(name, service, "removed", query.author):
+            return RemovedDomain(name, service, await self._store.remove(name, service))
+
+    @contextlib.contextmanager
+    def _recording(self, name: str, service: str, action: Action, author: str) -> Iterator[None]:
+        """Record a change also if its confirmation fails: a repeated request changes nothing."""
+
+        def is_done() -> bool:
+            return (self._stored(name, service) is not None) == (action == "added")
+
+        was_done = is_done()
+        try:
+            yield
+        finally:
+            if is_done() and not was_done:
+                self._events.record(name, service, action, author)

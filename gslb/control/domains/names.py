@@ -12,8 +12,8 @@ RESERVED = frozenset({"alt", "arpa", "invalid", "local", "localhost", "onion"})
 LABEL_MAX = 63
 SHOWN_MAX = 80  # characters of a refused name
 
-_IPV6 = re.compile(r"\[?[0-9a-f]*:[0-9a-f]*:[0-9a-f:.]*\]?").fullmatch
-_LABEL = re.compile(r"(?!-)[a-z0-9-]+(?<!-)").fullmatch
+_IPV6 = re.compile(r"\[?[0-9a-f]*+:[0-9a-f]*+:[0-9a-f:.]*+\]?").fullmatch
+_LABEL = re.compile(r"(?!-)[a-z0-9-]++(?<!-)").fullmatch
 _TOO_LONG = (
     f"is too long: a name has at most {HOST_NAME_MAX} characters, and {LABEL_MAX} between two dots"
 )
@@ -42,10 +42,9 @@ def domain_name(text: str) -> str:
 def _fault_of(name: str) -> str | None:
     labels = name.split(".")
     example = "such as shop.example.com"
-    if len(name) > HOST_NAME_MAX or max(map(len, labels)) > LABEL_MAX:
-        return _TOO_LONG
     faults = (
         ("/" in name, f"is a URL: write only its host name, {example}"),
+        (len(name) > HOST_NAME_MAX or max(map(len, labels)) > LABEL_MAX, _TOO_LONG),
         ("@" in name, f"is a mail address: write a host name, {example}"),
         (_IPV6(name) or labels[-1].isdigit(), f"is an IP address: write a host name, {example}"),
         (":" in name, "has a port: write only the host name"),

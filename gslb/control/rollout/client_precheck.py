@@ -43,6 +43,7 @@ async def client_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
             *lost_routes(plans.config, config),
             *unused_routes(plans.config, config),
             *_lost_certificates(plans, config, draft),
+            *plans.stored_domains().findings(config),
             *lost_claims(old, new, saved_claims(plans.state_directory)),
         ]
 
@@ -52,7 +53,11 @@ async def client_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
 async def access_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
     """Return where `config` admits clients that are refused now. Even a rollback must accept these."""
     old = plans.config
-    return await plans.in_thread(lambda: weaker_access(request_changes(old, config)))
+
+    def compare() -> list[ConfigFinding]:
+        return weaker_access(request_changes(*plans.stored_domains().as_aliases(old, config)))
+
+    return await plans.in_thread(compare)
 
 
 def _lost_certificates(plans: Plans, config: Config, draft: Plan) -> Iterator[ConfigFinding]:

@@ -102,6 +102,8 @@ def levels_to_watch(
                 pass
             case [kind, host, *_] if kind in _ABOUT_NAMES:
                 excused.add(plan.service_of(host))
+            case ["domain-removed", _, host]:
+                excused.add(plan.service_of(host))
             case ["region-down", other] if other == region:
                 excused.update(levels)
             case ["no-servers", other, pool] if other == region:

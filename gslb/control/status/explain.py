@@ -94,6 +94,7 @@ class ExplainInput:
         pool_reports: What the regions report about their pools.
         forwarding_regions: Returns the regions that forward requests of a service as spillover.
         doubts: See `Facts.doubts`.
+        domain_of: The service that serves the queried name as a customer's domain, if any.
     """
 
     world: World
@@ -104,6 +105,7 @@ class ExplainInput:
     pool_reports: RegionReports = field(default_factory=dict)
     forwarding_regions: Callable[[str], Collection[str]] = lambda _: ()
     doubts: Mapping[str, str] = field(default_factory=dict)
+    domain_of: str | None = None
 
 
 def parse_client(text: str) -> tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, int]:
@@ -157,7 +159,7 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Ex
             service, decision, answer_family, scope_used, plan.below(query_name)
         )
     if FRONT_DOOR in answers and plan.balancer is None:
-        mode = plan.forwarding.mode_of(service.name)
+        mode = "proxy" if inputs.domain_of else plan.forwarding.mode_of(service.name)
         answers[FRONT_DOOR] = replace(answers[FRONT_DOOR], mode=mode)
 
     named_location = None
@@ -221,7 +223,7 @@ def find_service(name: str, inputs: ExplainInput) -> tuple[Service, bool]:
     name = name.rstrip(".").lower()
     world, zones = inputs.world, inputs.zones
     plan = world.plan
-    service = plan.services.get(plan.service_of(name))
+    service = plan.services.get(inputs.domain_of or plan.service_of(name))
     if service is not None and (
         not service.is_wildcard or _is_covered(name, service, zones.of(plan))
     ):

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from aiohttp import web
 
-from gslb.admin.explanation import Explanation
+from gslb.admin.explanation import ExplainError, Explanation
 from gslb.admin.handlers import IDENTITY, Operations
 from gslb.admin.request_explanation import (
     EXPLAIN_REQUEST,
@@ -18,6 +18,7 @@ from gslb.admin.request_explanation import (
 )
 from gslb.admin.request_schema import ExplainQuery, ExplainRequestQuery
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
+from gslb.control.domains.admission import DomainAdmission
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import locator_of
@@ -78,6 +79,7 @@ class ExplainApi(Component):
         async with self._explainer_lock:
             # Nothing is awaited between these two, so both see the same configuration.
             explainer = self._current_explainer()
+            domain_of, _ = self._domain(url.name)
             steering = await self._explain(
                 ExplainQuery.model_construct(
                     name=url.name, client=query.client, without=query.without
@@ -86,7 +88,12 @@ class ExplainApi(Component):
             maintenance = self._without("").maintenance
             # The first call for a configuration parses its files, which takes seconds if they are large.
             return await asyncio.to_thread(
-                explainer.explain, steering, url, maintenance, is_operator=is_operator
+                explainer.explain,
+                steering,
+                url,
+                maintenance,
+                is_operator=is_operator,
+                domain_of=domain_of,
             )
 
     def _current_explainer(self) -> RequestExplainer:
@@ -103,6 +110,7 @@ class ExplainApi(Component):
         return self._explainer
 
     async def _explain(self, query: ExplainQuery) -> Explanation:
+        service, note = self._domain(query.name)
         inputs = ExplainInput(
             World(self._plans.plan, self._without(query.without)),
             self._plans.locator,
@@ -111,17 +119,39 @@ class ExplainApi(Component):
             pool_reports=self._regions.health.pool_reports,
             forwarding_regions=self._cluster.forwarding_regions,
             doubts=self._doubts(),
+            domain_of=service,
         )
-        if country_of_client(query.client):
-            explanation = await self._explain_country(inputs, query)
-        else:
-            explanation = explain(inputs, query.name, query.client, time.time())
+        try:
+            if country_of_client(query.client):
+                explanation = await self._explain_country(inputs, query)
+            else:
+                explanation = explain(inputs, query.name, query.client, time.time())
+        except ExplainError as error:
+            if note and not service:
+                raise ExplainError(note) from error
+            raise
         # A worker with a problem may answer differently, so include the state of the workers.
         return replace(
             explanation,
+            domain_note=note,
             seen_from=self._context.region,
             worker_problems=self._workers.describe().problems,
             spillover=() if query.without else self._cluster.describe_spillovers(explanation.name),
+        )
+
+    def _domain(self, name: str) -> tuple[str | None, str]:
+        """Return the service that serves a name as its domain, and a note for any stored domain."""
+        plans = self._plans
+        if (domain := plans.domains().get(name.rstrip(".").lower())) is None:
+            return None, ""
+        subject = f"{domain.name} is a domain of {domain.service}"
+        if conflict := DomainAdmission(plans.config, plans.plan).conflict(
+            domain.name, domain.service
+        ):
+            return None, f"{subject}, but isn't served as one: {conflict}."
+        return (
+            domain.service,
+            f"{subject}. This assumes that its DNS leads there: see `gslb domains`.",
         )
 
     async def _explain_country(self, inputs: ExplainInput, query: ExplainQuery) -> Explanation:

@@ -110,8 +110,12 @@ class RequestExplainer:
         maintenance: Mapping[str, MaintenancePage],
         *,
         is_operator: bool,
+        domain_of: str | None = None,
     ) -> RequestExplanation:
-        """Add the request to the explanation for its host. Only an operator sees configured values."""
+        """Add the request to the explanation for its host. Only an operator sees configured values.
+
+        `domain_of` is the service that serves the host as a customer's domain.
+        """
         region, *others = _regions_of(steering) or [""]
         balancer = self.config.regions[region].balancer if region else None
         base = ExplainedRequest(
@@ -129,7 +133,13 @@ class RequestExplainer:
                 self._tables[region] = RouteTable(balancer, regions[region], services)
             table = self._tables[region]
             walk = _Walk(
-                table, self._lines, url, steering.client, maintenance, is_operator=is_operator
+                table,
+                self._lines,
+                url,
+                steering.client,
+                maintenance,
+                is_operator=is_operator,
+                domain_of=domain_of,
             )
             base = walk.follow(base, self._plan)
         elif region:
@@ -187,18 +197,23 @@ class _Walk:
         maintenance: Mapping[str, MaintenancePage],
         *,
         is_operator: bool,
+        domain_of: str | None,
     ) -> None:
         self._table = table
         self._lines = lines
         self._url = url
         self._maintenance = maintenance
         self._is_operator = is_operator
+        self._domain_of = domain_of
         self._region = table.region.name
         self._balancer_place = lines.balancer(self._region)
         self._client = parse_client(client)[0].network_address
         head = url.head
         address = str(self._client).encode()
-        self._request = Request(head.method, head.host.decode(), head.target, url.data, address)
+        host = head.host.decode()
+        self._request = Request(
+            head.method, domain_of or host, head.target, url.data, address, sent_host=host
+        )
         for_all = table.balancer.response_headers
         self._edits_for_all = for_all.rule() if for_all else None
 
@@ -260,7 +275,9 @@ class _Walk:
         request = self._request
         balancer = Balancer(self._region, self._table.routes, {})
         hosts = https_redirect.hosts_of(replace(plan, balancer=balancer))
-        base = https_redirect.location(listener.redirect, request.host, hosts)
+        base = https_redirect.location(
+            listener.redirect, request.sent_host, hosts, self._domain_of or ""
+        )
         start = f"This listener of {self._region} only redirects to HTTPS"
         if base is None:
             summary = f"{start}, and refuses this unknown host with 421."
@@ -325,6 +342,7 @@ class _Walk:
                 request.head,
                 request.address,
                 request.listener,
+                request.sent_host,
             )
         if route.cors is not None and announced is not None:
             found = self._preflight(found, route, Cors(route.cors))
@@ -508,7 +526,7 @@ class _Walk:
             pools=pools,
             mirror=actions.mirror_pool,
             server_target=target,
-            server_host=_SERVER_NAME if renames else route.forward_host or request.host,
+            server_host=_SERVER_NAME if renames else route.forward_host or request.sent_host,
             request_headers=[*identity_changes, *self._changes(route.request_fields, variables)],
             response_headers=list(self._response_changes(route, variables)),
         )
@@ -517,7 +535,7 @@ class _Walk:
         """Say what becomes of the request without a pool that has most of its split's weight."""
         if not isinstance(route.action, Split):
             return
-        service = plan.services.get(plan.service_of(self._url.name))
+        service = plan.services.get(self._domain_of or plan.service_of(self._url.name))
         if service is None:
             return  # only the region knows whether its route ties it to a service
         may_leave = may_leave_split(service, self._table.balancer.region_failover)
@@ -554,7 +572,8 @@ class _Walk:
         if not changes:
             return old, []
         head = HeaderEdits(HeadEdits(set=tuple(named.items()), remove=removed)).apply(old.head)
-        return type(old)(old.method, old.host, old.target, head, old.address, old.listener), changes
+        parts = old.method, old.host, old.target, head, old.address, old.listener, old.sent_host
+        return type(old)(*parts), changes
 
     def _changes(
         self, edits: HeadEdits | None, variables: RequestVariables
