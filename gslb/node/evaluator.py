@@ -312,13 +312,14 @@ class StatusEvaluator:
     def _own_fault(self) -> str | None:
         """Return why this node should have no clients, whatever the state of its region.
 
-        It lacks its first certificates, or its supervisor hangs, so that a process that failed could
-        not be replaced.
+        It lacks its first certificates or domains, or its supervisor hangs, so that a process that
+        failed could not be replaced.
         """
         now = time.monotonic()
         beats = self._control_row.header[SUPERVISOR_BEATS] or now  # 0: there is no supervisor
         stalled_s = self._supervisor_stall.look(os.getppid(), beats, now)
-        if reason := self._components.automatic_certificates.draining:
+        components = self._components
+        if reason := components.automatic_certificates.draining or components.domains.draining:
             return reason
         return "the supervisor is not responding" if stalled_s > SUPERVISOR_HANG_S else None
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from gslb.common.json_documents import to_json
 from gslb.control.availability.sums import Estimate, HourSums
+from gslb.control.domains.issuing.progress import DomainProgress
 from gslb.control.traffic.history.models import (
     HistoryReply,
     HistoryRequest,
@@ -59,6 +60,14 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
     service = "www.example.com"
     sums = to_json(HourSums(0.0, 600.0, {service: (90, 3)}, (9,) * 60, (0,) * 60))
     page_request = {"edge": "edge-1", "from_s": 0, "to_s": 3600, "skip": 0}
+    domain, position = ["shop.customer.example", service, stamp], ["0a", 1]
+    domain_page = {"after": 0, "until": position, "rows": [[*domain, 1.0, False, 1, False]]}
+    progress_page = domain_page | {"rows": [[*domain, stamp, to_json(DomainProgress("no CNAME"))]]}
+    log_state = {"lineage": [position], "digest": "0a", "positions": {"edge-1": position}}
+    log_state |= {"is_behind": False, "request": ["edge-1", position]}
+    chain = {"name": domain[0], "version": 1, "source": "abcdefgh", "chain": "PEM"}
+    deliveries = [{"public": chain, "keys": {"edge-1": "AAAA"}}]
+    key_reply = {"public_key": "AAAA", "answered": {"edge-1": 1}, "deliveries": deliveries}
     server = ServerRow(
         "web",
         "web-1",
@@ -327,6 +336,18 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             "is_stuck": False,
         },
         "claims": {"digest": "0a" * 32, "changed_at_s": 1.0, "error": "", "encoded": "AAAA"},
+        "domains": log_state | {"news": domain_page},
+        "domain_page": domain_page,
+        "domain_progress": log_state | {"news": progress_page},
+        "domain_progress_page": progress_page,
+        "domain_key_request": {
+            "supplier": "edge-1",
+            "number": 1,
+            "public_key": "AAAA",
+            "wanted": [[*domain, 0]],
+        },
+        "domain_keys": key_reply,
+        "domain_key_page": key_reply,
         "step": "AAAA {}",
         "confirmation": "AAAA {}",
         "bundle_request": {"has": ["0a"], "wants": "0b", "supplier": "edge-1"},
