@@ -57,7 +57,9 @@ def leaks(cluster):
         del paths[V1 + STREAM]  # it never ends, and repeats /v1/cluster
         for path, methods in paths.items():
             for method in methods:
-                target = path.format(**PARAMETERS, lease="0" * 16, pause_id="0" * 16)
+                target = path.format(
+                    **PARAMETERS, lease="0" * 16, pause_id="0" * 16, domain="a.example"
+                )
                 query = [QUERIES.get(path), method != "get" and "dry_run=yes"]
                 target += "?" + "&".join(filter(None, query))
                 body = BODIES.get(f"{method} {path}")
