@@ -73,6 +73,7 @@ COMMANDS_BY_TASK = {
         ("zone", "zone", "Import a zone, verify its delegation, or list claimed names."),
         ("dnssec", "dnssec", "Create, replace and remove DNSSEC keys."),
         ("certificates", "certificates", "Show, renew and revoke automatic certificates."),
+        ("domains", "domains", "List, add and remove customers' own domains."),
     ),
 }
 MODULES = {name: module for commands in COMMANDS_BY_TASK.values() for name, module, _ in commands}

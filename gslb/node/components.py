@@ -8,7 +8,8 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 import gslb.control.balancing.autoscaling.models  # every node declares all shared values
-import gslb.control.balancing.servers.replication  # noqa: F401 - the same
+import gslb.control.balancing.servers.replication
+import gslb.control.domains.issuing.edges  # noqa: F401 - the same
 from gslb.balancer.server_stats import NOTHING, ServerStats
 from gslb.common.signals import Signal
 from gslb.control.alerts.component import AlertManager
@@ -32,6 +33,7 @@ from gslb.control.dns.claims.component import ClaimSync
 from gslb.control.dns.dnssec.keys import DnssecKeys
 from gslb.control.dns.dnssec.signing import ZoneSigning
 from gslb.control.dns.zones.component import UpdateControl
+from gslb.control.domains.api import DomainsApi
 from gslb.control.domains.http_challenges import HttpChallenges
 from gslb.control.domains.store.component import DomainStore
 from gslb.control.domains.worker_feed import DomainFeed
@@ -116,6 +118,8 @@ lazy from gslb.control.balancing.servers.host_names import ServerHostNames
 lazy from gslb.control.certificates.acme.challenges import DnsChallenges
 lazy from gslb.control.certificates.acme.issuer import CertificateIssuer
 lazy from gslb.control.dns.floods.component import FloodControl
+lazy from gslb.control.domains.conflicts import DomainConflicts
+lazy from gslb.control.domains.issuing.component import DomainIssuer
 lazy from gslb.control.plans.prefix_tables import PrefixTables
 lazy from gslb.control.rollout.sign_on_check import SignOnMonitor
 lazy from gslb.control.status.history.client_move_events import ClientMoves
@@ -265,6 +269,7 @@ class Components:
             self.domains,
             DomainFeed(plans, publisher, self.domains),
             self.http_challenges,
+            self._domains_api,
             passwords,
             self.regions.names,
             self.regions,
@@ -331,17 +336,30 @@ class Components:
                 self.dnssec_keys,
                 *self.updates.components,
                 self.signing,
-                CertificateIssuer(
-                    self._context,
-                    self.plans,
-                    self.members,
-                    self.automatic_certificates,
-                    DnsChallenges(self._context, self.plans, self.updates),
-                ),
+                *self._issuers(),
+                DomainConflicts(self.domains),
                 PrefixTables(self.plans, self._publisher, self._context.cache),
             ]
         sign_on = SignOnMonitor(self._precheck.sign_on)
         return [self._discovery, self._registry, self._scaler, ServerHostNames(), sign_on]
+
+    def _issuers(self) -> Sequence[Component]:
+        """Return the components that order certificates. They share the edge's account."""
+        context, plans, members = self._context, self.plans, self.members
+        dns = DnsChallenges(context, plans, self.updates)
+        own = CertificateIssuer(context, plans, members, self.automatic_certificates, dns)
+        domains = DomainIssuer(
+            context,
+            plans,
+            self._publisher,
+            members,
+            self.domains,
+            own.account,
+            self.http_challenges,
+            dns,
+        )
+        self._domains_api.repeated.connect(domains.check_soon)
+        return [own, domains]
 
     def _build_node_monitors(self) -> None:
         """Build the components that watch this node's processes and host, and the prober."""
@@ -519,6 +537,8 @@ class Components:
             context, plans, members, self.certificates, self.regions
         )
         self.domains = DomainStore(context, plans, members)
+        plans.domains = lambda: self.domains.domains
+        self._domains_api = DomainsApi(context, self.domains)
         self.http_challenges = HttpChallenges(
             context, plans, publisher, members, self.domains, evaluate
         )
