@@ -202,7 +202,7 @@ class DomainIssuer(Component):
         for name in self._unswept[-SWEPT_PER_TICK:]:
             if domain := self._served(name):
                 self._next_census.add(domain, self._store.progress(name), unix_s)
-                if self._is_acting and name not in self._agenda and not self._is_in_hand(name):
+                if self._is_acting and self._needs_check(name):
                     self._agenda.put(name, self._first_lane(domain, unix_s), now)
             elif domain := self._store.domains.get(name):
                 self._next_census.states[domain.service, CONFLICT] += 1
@@ -210,8 +210,13 @@ class DomainIssuer(Component):
         if not self._unswept:
             self._census, self._next_census = self._next_census, DomainCensus()
 
-    def _is_in_hand(self, name: str) -> bool:
-        return name in self._jobs or any(name in queue for queue in self._queues.values())
+    def _needs_check(self, name: str) -> bool:
+        """Return whether a domain is in no place, or doesn't show why its queue has stopped."""
+        if name in self._agenda or name in self._jobs:
+            return False
+        if any(name in queue for queue in self._queues.values()):
+            return bool(self._account.error) and not self._store.progress(name).delay
+        return True
 
     def _dequeue(self, name: str) -> None:
         for queue in self._queues.values():
@@ -364,6 +369,7 @@ class DomainIssuer(Component):
         return (
             self._is_acting
             and self._served(domain.name) == domain
+            and not self._store.awaits_certificate(domain.name)
             and not self._account.pause_s(now)
             and schedule.remaining_pause_s(attempt, self._context.unix_s()) <= 0
             and not any(digest in report.ordering for report in self._peers(now).values())
