@@ -536,7 +536,7 @@ class Components:
         self.automatic_certificates = AutomaticCertificates(
             context, plans, members, self.certificates, self.regions
         )
-        self.domains = DomainStore(context, plans, members)
+        self.domains = DomainStore(context, plans, members, is_new_start=is_cold_start)
         plans.domains = lambda: self.domains.domains
         self._domains_api = DomainsApi(context, self.domains)
         self.http_challenges = HttpChallenges(
