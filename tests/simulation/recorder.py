@@ -29,6 +29,7 @@ from gslb.common.metrics import METRICS
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.control.certificates.acme.envelopes import new_key
 from gslb.control.cluster.sync.outbox import Outbox
+from gslb.control.domains.store import key_transfer, replication
 from gslb.control.status.history.entries import EARLIER_EVENTS, EVENTS
 from gslb.edge.dns.updates import reports as updates
 from gslb.model import NodeId
@@ -37,7 +38,11 @@ from gslb.store.directory import StateFileName
 from gslb.tools.drill.report import evaluate
 from tests.simulation.applications import Cloud, Shop
 from tests.simulation.bundles import config_directory, use_bundles
-from tests.simulation.certificate_authority import use_automatic_certificates
+from tests.simulation.certificate_authority import (
+    SimulatedCa,
+    served_serial,
+    use_automatic_certificates,
+)
 from tests.simulation.cluster import Cluster, address, admin_url
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.dynamic_updates import CHALLENGE, ZONE, allow_updates, new_update
@@ -63,6 +68,7 @@ SIZE = {"edge_count": 2, "region_count": 3, "round_trip_s": 0.02}
 RECORDED_NODES = "edge-1", "dublin-a"  # their state directories
 PRIVATE_KEY = "(the private key)"  # stands for the result of `use_fake_key`
 DATABASE = "db.example.net"
+CUSTOMER_DOMAINS = "shop.customer.example", "blog.customer.example"
 CACHE_PORT = 11211
 ROWS_MAX = 3  # of each table in SQLite
 
@@ -76,9 +82,11 @@ def use_fake_key() -> str:
     return new_key()
 
 
-def prepare(cluster: Cluster) -> None:
+def prepare(cluster: Cluster) -> SimulatedCa:
     """Configure every feature that shares or saves something. Mumbai has another balancer."""
-    use_automatic_certificates(cluster)
+    ca = use_automatic_certificates(cluster)
+    customers = ca.add_customer_dns()
+    customers.records |= {(name, "CNAME"): [f"app.{ZONE}"] for name in CUSTOMER_DOMAINS}
     use_bundles(cluster)
     allow_updates(cluster)
     locate_crowds(cluster)
@@ -98,6 +106,7 @@ def prepare(cluster: Cluster) -> None:
     services = {
         f"api.{ZONE}": {"regions": ["virginia", "mumbai"], "check": check, "addresses": direct},
         f"shop.{ZONE}": {"regions": both, "steering": ["failover"], "failback": "manual"},
+        f"app.{ZONE}": {"regions": both, "customer_domains": True},
         APPS: {"regions": both, "from": "kubernetes", "namespaces": ["*"]},
         DATABASE: leader,
     }
@@ -136,6 +145,7 @@ def prepare(cluster: Cluster) -> None:
     listener = {"address": f"0.0.0.0:{CACHE_PORT}", "tcp": "cache"}
     file.update("balancer", listen=[*file.get("balancer/listen"), listener])
     file.update("balancer", routes=[{"match": {}, "pool": "web", "may_bypass": admin}])
+    return ca
 
 
 class Recorder:
@@ -179,9 +189,10 @@ class Recorder:
 
     def play(self) -> None:
         """Play the scenario. Raises AssertionError if it lacks a command with `--json`."""
-        prepare(self._cluster)
+        ca = prepare(self._cluster)
         self._set_up()
         self._change()
+        self._add_domains(ca)
         self._fail()
         self._add_node()
         self._lose_pool()
@@ -305,6 +316,18 @@ class Recorder:
         self._run("undrain", "virginia")
         self._run("override weight", "mumbai 50% --for 1d --reason test")
 
+    def _add_domains(self, ca: SimulatedCa) -> None:
+        """Let two domains get certificates. The second travels in pages, as to a new node."""
+        cluster = self._cluster
+        ca.validation_s = 3
+        for name in CUSTOMER_DOMAINS:
+            self._run("domains add", f"{name} --service app.{ZONE}")
+            cluster.until(partial(served_serial, cluster, "dublin", name), 60, poll_s=1)
+            replication.NEWS_ROWS_MAX = key_transfer.SMALL_REQUEST_MAX = 0
+        ca.validation_s = 0
+        self._run("domains")
+        self._run("domains remove", CUSTOMER_DOMAINS[1])
+
     def _fail(self) -> None:
         cluster = self._cluster
         start_crowds(cluster, Crowd("dublin", 5, from_s=0), Crowd("virginia", 2, from_s=0))
@@ -414,7 +437,8 @@ def _state_files(folder: Path) -> Iterator[tuple[str, Any]]:
                 by_table = defaultdict[str, list[str]](list)
                 for statement in database.iterdump():
                     by_table[statement.partition(" VALUES")[0]].append(statement)
-            first = 0 if path.name == "registry.db" else -ROWS_MAX  # the others are histories
+            is_history = path.name not in {"registry.db", "domains.db"}
+            first = -ROWS_MAX if is_history else 0
             statements = [one for rows in by_table.values() for one in rows[first:]]
             yield path.name, [*statements, f"PRAGMA user_version = {version};"]
 

@@ -67,7 +67,7 @@ class DomainStore(Component):
         self._regions: ServiceRegions = {}
         self._purged_for: ServiceRegions | None = None
         # A node that is already serving when a service opts in has nothing to wait for.
-        self._waits = is_new_start and _takes_domains(plans.config)
+        self._waits = is_new_start and plans.config.takes_domains
 
     # Lifecycle
 
@@ -75,7 +75,7 @@ class DomainStore(Component):
         await asyncio.wait({run_once("loading the domains", self._open())}, timeout=LOAD_TIMEOUT_S)
 
     async def _open(self) -> None:
-        if _takes_domains(self._plans.config) or await self._storage.exists():
+        if self._plans.config.takes_domains or await self._storage.exists():
             self._is_used.set()
             with contextlib.suppress(DatabaseUnavailable):
                 await self._load()
@@ -92,7 +92,7 @@ class DomainStore(Component):
         if config is self._config:
             return
         self._config = config
-        if _takes_domains(config):
+        if config.takes_domains:
             self._is_used.set()
         regions = {name: frozenset(service.regions) for name, service in config.services.items()}
         if regions != self._regions:
@@ -306,10 +306,6 @@ class DomainStore(Component):
             yield Problem(
                 "resource_shortage", Subject(node=node, aspect=f"disk {path}"), headline, (error,)
             )
-
-
-def _takes_domains(config: Config) -> bool:
-    return any(service.customer_domains for service in config.services.values())
 
 
 async def _within_time(work: Callable[[], Awaitable[None]], failure: str) -> None:

@@ -28,7 +28,7 @@ class Turns[R: Hashable]:
             return None
         if self._answered and now - self._answered_at < self._turn_s:
             return None
-        return list(self._queue)
+        return sorted(self._queue, key=self._answered.__contains__)
 
     def record_reply(self, answered: Iterable[R], now: float) -> None:
         self._answered = set()
