@@ -87,6 +87,7 @@ PACKAGES = {  # Debian's package for each program
     "redis-server": "redis-server",
     "ss": "iproute2",
     "systemd-analyze": "systemd",
+    "tar": "tar",
     "taskset": "util-linux",
     "tini": "tini",
     "tinyproxy": "tinyproxy-bin",

@@ -11,12 +11,15 @@ from pathlib import Path
 import pytest
 
 from gslb.control.cluster.sync.outbox import Outbox
+from gslb.control.domains.issuing.component import DomainIssuer
 from gslb.control.domains.issuing.progress import DomainProgress
 from gslb.control.domains.store import key_transfer, replication, sync
 from gslb.control.domains.store.reports import KEY_PAGE
 from gslb.errors import ChangeRefused
+from gslb.runtime.component import Component
 from tests.simulation.bundles import apply_command, during_apply, phase_at, use_bundles
-from tests.simulation.helpers import configure, keeps, node_status, waiting_for, withhold
+from tests.simulation.certificate_authority import use_automatic_certificates
+from tests.simulation.helpers import keeps, node_status, waiting_for, withhold
 from tests.simulation.trace import NEAREST
 from tests.support.control.domain_certificates import held_certificate
 from tests.support.tls.certificates import Authority
@@ -28,7 +31,12 @@ BACKUP_GUIDE = Path(__file__).parents[3] / "docs/howto/backup.md"
 
 
 def take_domains(cluster):
-    configure(cluster, customer_domains=True)
+    """Let two services take domains. The tests take the place of their issuer."""
+    DomainIssuer.run = Component.run
+    use_automatic_certificates(cluster)
+    cluster.file("gslb.yaml").update(
+        "services", **{NEAREST: {"regions": cluster.topology.regions, "customer_domains": True}}
+    )
     cluster.file("gslb.yaml").update(
         "services", **{LOCAL: {"regions": ["dublin"], "customer_domains": True}}
     )
@@ -109,7 +117,11 @@ def record_values(monkeypatch):
     publish = Outbox.publish
 
     def record(outbox, report, *times):
-        names = [name for name in outbox.changes(report) if name.startswith("domain")]
+        names = [
+            name
+            for name in outbox.changes(report)
+            if name.startswith("domain") and name != "domain_orders"
+        ]
         sent.extend((outbox.node, name, str(report.get(name))) for name in names)
         publish(outbox, report, *times)
 
@@ -181,12 +193,13 @@ def test_a_new_node_takes_no_clients_until_it_has_fetched_all_pages(new_cluster,
     lose_disk(cluster, "virginia-a")
     sent = record_values(monkeypatch)
     cluster.start("virginia")
+    cluster.wait(0.05)
 
-    cluster.until(lambda: node_status(cluster, "virginia")["draining"], 3)
+    cluster.until(lambda: store(cluster, "virginia-a").draining, 3)
     assert "the domains of customers" in waiting_for(cluster, "virginia")
     cluster.until(lambda: waiting_for(cluster, "virginia") == [], 20)
     assert names_at(cluster, "virginia-a") == dict.fromkeys(names, True)
-    cluster.until(lambda: not node_status(cluster, "virginia")["draining"], 2)
+    assert not store(cluster, "virginia-a").draining
     pages = Counter(name for node, name, text in sent if text != "None" and "page" in name)
     assert pages == {"domain_page": 3, "domain_key_page": 3}
 
@@ -196,7 +209,10 @@ def test_a_node_serves_after_a_while_if_its_certificates_never_arrive(new_cluste
     monkeypatch.setattr(sync, "CATCH_UP_MAX_S", 8)
     cluster = started(new_cluster)
     add(cluster, SHOP, BLOG)
-    lose_disk(cluster, "virginia-a")
+    cluster.wait_ready()
+    cluster.stop("virginia")
+    for path in files_of(cluster, "virginia-a"):
+        path.unlink()
     withhold(monkeypatch, "edge-1", KEY_PAGE.name)
     cluster.start("virginia")
     cluster.wait(7)
@@ -243,6 +259,7 @@ def test_a_region_changes_only_the_domains_of_its_own_services(new_cluster):
     assert services == {BLOG: LOCAL, SHOP: LOCAL, "own.example": NEAREST}
 
 
+@pytest.mark.needs("tar")
 def test_a_restored_backup_has_the_keys_and_brings_back_no_removed_domain(new_cluster):
     cluster = started(new_cluster)
     add(cluster, SHOP, BLOG)

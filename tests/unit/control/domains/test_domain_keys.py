@@ -97,7 +97,7 @@ def deliver(sender, values, members, *, is_signed=True):
 async def test_a_region_gets_only_its_own_keys_and_uses_only_checked_certificates(
     new_node, load, authority, fault, is_sent, is_used
 ):
-    edge, region = new_node("edge-1").context, new_node("eu-west").context
+    edge, region = new_node("edge-1").context, new_node("eu-west/a").context
     at_edge, at_region = await load(edge), await load(region)
     edge_members, region_members = (Members(one.node, has_store=True) for one in (edge, region))
     held = held_certificate(authority, "other.example" if fault == "another name" else SHOP)
