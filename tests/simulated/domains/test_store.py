@@ -200,8 +200,8 @@ def test_a_new_node_takes_no_clients_until_it_has_fetched_all_pages(new_cluster,
     cluster.until(lambda: waiting_for(cluster, "virginia") == [], 20)
     assert names_at(cluster, "virginia-a") == dict.fromkeys(names, True)
     assert not store(cluster, "virginia-a").draining
-    pages = Counter(name for node, name, text in sent if text != "None" and "page" in name)
-    assert pages == {"domain_page": 3, "domain_key_page": 3}
+    pages = Counter(name for node, name, text in sent if text != "None")
+    assert (pages["domain_rows"], pages["domain_key_page"]) == (3, 3)
 
 
 def test_a_node_serves_after_a_while_if_its_certificates_never_arrive(new_cluster, monkeypatch):

@@ -337,7 +337,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         },
         "claims": {"digest": "0a" * 32, "changed_at_s": 1.0, "error": "", "encoded": "AAAA"},
         "domains": log_state | {"news": domain_page},
-        "domain_page": domain_page,
+        "domain_rows": domain_page,
         "domain_progress": log_state | {"news": progress_page},
         "domain_progress_page": progress_page,
         "domain_key_request": {

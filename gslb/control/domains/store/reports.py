@@ -118,8 +118,8 @@ class LogState[T]:
 DOMAINS: ReportField[LogState[DomainEntry] | None] = declare_field(
     "domains", LogState[Row[DomainEntry]], default=None, from_any_region=True, readers="on_demand"
 )
-DOMAIN_PAGE: ReportField[LogPage[DomainEntry] | None] = declare_field(
-    "domain_page",
+DOMAIN_ROWS: ReportField[LogPage[DomainEntry] | None] = declare_field(
+    "domain_rows",
     LogPage[Row[DomainEntry]],
     default=None,
     from_any_region=True,

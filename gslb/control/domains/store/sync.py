@@ -16,7 +16,7 @@ from gslb.control.domains.store.key_transfer import (
 )
 from gslb.control.domains.store.replication import LogReplication
 from gslb.control.domains.store.reports import (
-    DOMAIN_PAGE,
+    DOMAIN_ROWS,
     DOMAINS,
     KEY_PAGE,
     KEY_REQUEST,
@@ -75,7 +75,7 @@ class DomainSync:
 
         offers = self._offers if context.region else None
         self._entries = LogReplication(
-            table.entries, members, (DOMAINS, DOMAIN_PAGE), self._merge, offers
+            table.entries, members, (DOMAINS, DOMAIN_ROWS), self._merge, offers
         )
         self._progress = LogReplication(
             table.progress, members, (PROGRESS, PROGRESS_PAGE), self._merge_progress
@@ -85,7 +85,7 @@ class DomainSync:
             KeySupplier(members, storage, self._fetcher.exchange, field)
             for field in (KEYS, KEY_PAGE)
         ]
-        fields = DOMAINS, DOMAIN_PAGE, PROGRESS, PROGRESS_PAGE, KEY_REQUEST, KEYS, KEY_PAGE
+        fields = DOMAINS, DOMAIN_ROWS, PROGRESS, PROGRESS_PAGE, KEY_REQUEST, KEYS, KEY_PAGE
         members.watch(lambda _: self.wake(), *fields)
 
     def configure(self, all_regions: Iterable[str], regions: ServiceRegions) -> None:

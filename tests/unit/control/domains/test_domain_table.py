@@ -8,7 +8,7 @@ from gslb.control.certificates.acme.models import CertificateChain, HeldCertific
 from gslb.control.domains.issuing.progress import DomainProgress
 from gslb.control.domains.store import table as table_module
 from gslb.control.domains.store.change_log import ChangeLog
-from gslb.control.domains.store.reports import DOMAIN_PAGE, DomainEntry, LogPosition
+from gslb.control.domains.store.reports import DOMAIN_ROWS, DomainEntry, LogPosition
 from gslb.control.domains.store.table import DomainTable
 from gslb.control.domains.store.turns import TURN_S, Turns
 from gslb.errors import ChangeRefused
@@ -142,7 +142,7 @@ def test_a_new_certificate_outranks_one_that_was_announced_and_lost():
 @pytest.mark.parametrize("name", ["*.example.com", "Shop.example", "shop", "a b.example", "a.b\n"])
 def test_an_entry_whose_name_is_no_domain_is_dropped(name):
     rows = [[name, "app", [1, 0, "edge-1"]], [SHOP, "app", [1, 0, "edge-1"]]]
-    page = DOMAIN_PAGE.parse({"after": 0, "until": ["run", 2], "rows": rows})
+    page = DOMAIN_ROWS.parse({"after": 0, "until": ["run", 2], "rows": rows})
     assert [row.name for row in page.rows] == [SHOP]
 
 
