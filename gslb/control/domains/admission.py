@@ -54,7 +54,7 @@ class DomainAdmission:
     def _hosts(self) -> dict[str, str]:
         """The other names and wildcards in the configuration, each with the text of its conflict."""
         config = self.config
-        hosts = {}
+        hosts: dict[str, str] = {}
         for origin, zone in config.zones.items():
             text = f"the name is that of a name server of {origin}"
             hosts |= dict.fromkeys(nameservers(zone, origin), text)

@@ -99,7 +99,7 @@ class DomainsApi(Component):
             if alias.cname
             else None,
             added_unix_s=domain.added_at_s,
-            expires_unix_s=domain.certificate and domain.certificate.expires,
+            expires_unix_s=domain.certificate.expires if domain.certificate else None,
         )
 
     def _conflict(self, name: str, service: str, caller: Identity) -> str | None:

@@ -26,6 +26,7 @@ def domain_name(text: str) -> str:
         ChangeRefused: With status 400 and the cause, if no certificate could have this name.
     """
     name = text.strip()
+    fault: str | None
     try:
         name = ascii_name(name).lower().removesuffix(".")
     except UnicodeError:

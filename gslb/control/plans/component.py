@@ -26,8 +26,6 @@ from gslb.config.compile.plan import compile_plan, needs_restart
 from gslb.config.files.revisions import STATE_FILE, LoadedRevision, Revisions
 from gslb.config.files.texts import Revision
 from gslb.config.schema.config import Config
-from gslb.control.domains.changes import StoredDomains
-from gslb.control.domains.models import Domain
 from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.plans.geo_database_copy import GeoDatabaseCopies
 from gslb.control.plans.models import PlanStatus
@@ -86,8 +84,8 @@ class Plans(Component):
         series: Assigns the shared memory cells of the workers' counters.
         recent: The client networks that have recently queried this node.
         geo: The node's copies of the GeoIP databases.
-        domains: Returns the customers' domains by name. They are no input of the Plan, but every
-            comparison of configurations needs them.
+        domains: Returns the service of each customer's domain, in any thread. Domains are no input
+            of the Plan, but every comparison of configurations needs them.
     """
 
     def __init__(
@@ -147,7 +145,7 @@ class Plans(Component):
         self._listen_addresses = [*map(split, addresses), *expand_wildcards(addresses)]
         self._excluded_servers: list[str] = []  # servers at one of gslb's own addresses
 
-        self.domains: Callable[[], Mapping[str, Domain]] = dict
+        self.domains: Callable[[], Mapping[str, str]] = dict
         self.recent = RecentNetworkCollector(context, publisher)
         self.geo = GeoDatabaseCopies(context.directory)
         self.geo.resume(self.config.geo.database, self.config.geo.asn_database)
@@ -198,14 +196,7 @@ class Plans(Component):
 
     async def answers(self) -> AnswersResponse:
         """Return what a sample of clients gets with the current Plan. Raises GeoError."""
-        answers = await self.in_thread(partial(sample_answers, self.plan, self.recent.sample()))
-        domains = await self.in_thread(self.stored_domains)
-        return replace(answers, domains=domains.served, blocked_domains=domains.blocked)
-
-    def stored_domains(self) -> StoredDomains:
-        """Sort the domains by whether they are served. Call this in a thread."""
-        domains = list(self.domains().values())  # in one step, since the event loop changes them
-        return StoredDomains.under(self.config, {one.name: one.service for one in domains})
+        return await self.in_thread(partial(sample_answers, self.plan, self.recent.sample()))
 
     # Building Plans
 

@@ -18,6 +18,7 @@ from gslb.control.certificates.changes import lost_certificates
 from gslb.control.dns.claims.admission import Admission
 from gslb.control.dns.claims.changes import lost_claims
 from gslb.control.dns.claims.component import saved_claims
+from gslb.control.domains.changes import StoredDomains
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import large_changes, with_saved_databases
 from gslb.control.plans.recent_networks import saved_clients
@@ -28,6 +29,7 @@ from gslb.model import Plan
 from gslb.model.findings import ConfigFinding
 from gslb.runtime.context import NodeOptions
 from gslb.store.directory import StateDirectory
+lazy from gslb.control.domains.store.database import saved_domains
 
 
 async def client_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
@@ -43,7 +45,7 @@ async def client_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
             *lost_routes(plans.config, config),
             *unused_routes(plans.config, config),
             *_lost_certificates(plans, config, draft),
-            *plans.stored_domains().findings(config),
+            *StoredDomains.under(plans.config, plans.domains()).findings(config),
             *lost_claims(old, new, saved_claims(plans.state_directory)),
         ]
 
@@ -55,7 +57,8 @@ async def access_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
     old = plans.config
 
     def compare() -> list[ConfigFinding]:
-        return weaker_access(request_changes(*plans.stored_domains().as_aliases(old, config)))
+        domains = StoredDomains.under(old, plans.domains())
+        return weaker_access(request_changes(*domains.as_aliases(old, config)))
 
     return await plans.in_thread(compare)
 
@@ -78,8 +81,8 @@ def _lost_certificates(plans: Plans, config: Config, draft: Plan) -> Iterator[Co
 def needs_reload(old: Config, new: Config, node: NodeOptions, state: StateDirectory) -> bool:
     """Return whether a starting node must begin with `old`, and leave `new` to a reload.
 
-    The node has no Plan yet, so this uses the GeoIP databases, the recent clients and the claims
-    that are saved in its state directory. `weaker-access` doesn't count: a start can't ask, and
+    The node has no Plan yet, so this uses the GeoIP databases, the recent clients, the claims and the
+    domains in its state directory. `weaker-access` doesn't count: a start can't ask, and
     whoever has edited the files and restarted the node expects it to use them.
     """
     before = compile_plan(old, generation=0, region=None, geo=None)
@@ -90,6 +93,8 @@ def needs_reload(old: Config, new: Config, node: NodeOptions, state: StateDirect
     if any(service.source for service in old.services.values()):
         admissions = Admission(before, old.services), Admission(after, new.services)
         findings += lost_claims(*admissions, saved_claims(state))
+    if old.takes_domains:
+        findings += StoredDomains.under(old, saved_domains(state)).findings(new)
     if findings:
         return True  # the reload logs the reason
 

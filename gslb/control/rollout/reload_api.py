@@ -18,6 +18,7 @@ from gslb.common.remarks import Remark, as_remarks
 from gslb.config.files.revisions import AUTHOR_MAX
 from gslb.config.schema.config import Config
 from gslb.control.cluster.sync.outbox import Outbox
+from gslb.control.domains.changes import StoredDomains
 from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import compare_config
@@ -182,7 +183,7 @@ def describe_changes(plans: Plans, config: Config) -> list[Remark]:
     except GeoError as error:
         return as_remarks([*notes, f"the answers for clients can't be compared: {error}"])
     routes = [finding.text for finding in lost_routes(plans.config, config)]
-    domains = plans.stored_domains().effects(config)
+    domains = StoredDomains.under(plans.config, plans.domains()).effects(config)
     effects = as_remarks([*notes, *routes, *domains, *comparison.effects()])
     if (more := len(effects) - REMARKS_MAX) > 0:
         effects[REMARKS_MAX:] = [Remark("", f"and {more} more changes")]

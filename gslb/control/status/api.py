@@ -4,7 +4,7 @@ import asyncio
 import platform
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import is_dataclass
+from dataclasses import is_dataclass, replace
 from typing import Literal, get_type_hints
 
 from aiohttp import hdrs, web
@@ -20,6 +20,7 @@ from gslb.common.tasks import Contained
 from gslb.common.telemetry import Counters, Gauges
 from gslb.control.cluster.nodes.models import NodeStatus, ProcessStatus, ServiceStateSummary
 from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
+from gslb.control.domains.changes import StoredDomains
 from gslb.control.plans.component import Plans
 from gslb.edge.dns import speedups
 from gslb.model import State
@@ -158,10 +159,16 @@ class AdminView(Component):
         Concurrent requests share one computation, because a reload has to wait for it.
         """
         if self._answers_future is None or self._answers_future.done():
-            self._answers_future = asyncio.ensure_future(self._plans.answers())
+            self._answers_future = asyncio.ensure_future(self._sample_answers())
 
         # Shield the computation, so that a cancelled request doesn't cancel it for the others.
         return await asyncio.shield(self._answers_future)
+
+    async def _sample_answers(self) -> AnswersResponse:
+        plans = self._plans
+        answers = await plans.answers()
+        domains = await plans.in_thread(lambda: StoredDomains.under(plans.config, plans.domains()))
+        return replace(answers, domains=domains.served, blocked_domains=domains.blocked)
 
     def _health(self) -> Reply[Readiness]:
         """Return whether this node is serving: it is if every worker is ready."""

@@ -141,18 +141,13 @@ class ExplainApi(Component):
 
     def _domain(self, name: str) -> tuple[str | None, str]:
         """Return the service that serves a name as its domain, and a note for any stored domain."""
-        plans = self._plans
-        if (domain := plans.domains().get(name.rstrip(".").lower())) is None:
+        plans, name = self._plans, name.rstrip(".").lower()
+        if (service := plans.domains().get(name)) is None:
             return None, ""
-        subject = f"{domain.name} is a domain of {domain.service}"
-        if conflict := DomainAdmission(plans.config, plans.plan).conflict(
-            domain.name, domain.service
-        ):
+        subject = f"{name} is a domain of {service}"
+        if conflict := DomainAdmission(plans.config, plans.plan).conflict(name, service):
             return None, f"{subject}, but isn't served as one: {conflict}."
-        return (
-            domain.service,
-            f"{subject}. This assumes that its DNS leads there: see `gslb domains`.",
-        )
+        return service, f"{subject}. This assumes that its DNS leads there: see `gslb domains`."
 
     async def _explain_country(self, inputs: ExplainInput, query: ExplainQuery) -> Explanation:
         """Steer a country's networks in a thread: with 500 regions, that takes a second."""
