@@ -1,6 +1,7 @@
 """``gslb domains`` and its subcommands, for services with `customer_domains`."""
 
 import datetime as dt
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
@@ -12,8 +13,9 @@ from urllib.parse import quote
 import click
 
 from gslb.admin import client
+from gslb.admin.access_file import ACCESS_FILE
 from gslb.admin.operators import DOMAIN, DOMAINS, SERVICE_DOMAIN, SERVICE_DOMAINS
-from gslb.cli.answers import EXIT_ERROR, EXIT_OK, formatting, request_any, run_together, show
+from gslb.cli.answers import EXIT_ERROR, EXIT_OK, formatting, run_together, show
 from gslb.cli.cluster import edge_urls
 from gslb.cli.layout import echo, verbatim
 from gslb.cli.options import has_subcommand, node_options
@@ -23,6 +25,8 @@ from gslb.control.domains.responses import PAGE_MAX, DomainDetails, DomainPage, 
 from gslb.errors import GslbError
 
 TIMEOUT_S = 15.0  # a change waits for the disk, and perhaps for other edges
+PATIENCE_S = 10.0  # an edge refuses changes for some seconds after its start
+NO_EDGE = f"run the command at an edge or beside {ACCESS_FILE}, or use --node"
 CONCURRENT_MAX = 32  # half of what an edge allows one caller
 # After these, the next name may still succeed.
 _ABOUT_ONE_NAME = frozenset({HTTPStatus.BAD_REQUEST, HTTPStatus.CONFLICT})
@@ -44,18 +48,26 @@ class _Edges:
 
     def request[T](self, path: str, response_type: type[T], **options: Any) -> T:
         """All requests are idempotent, so they may be repeated at another edge."""
-        urls = self._urls
-        for index, url in enumerate(urls[:-1]):
-            try:
-                return client.request(url, path, response_type, timeout_s=TIMEOUT_S, **options)
-            except client.NodeRefused as error:
-                if error.status != HTTPStatus.SERVICE_UNAVAILABLE:
-                    raise
-            except client.NodeUnreachable:
-                pass
-            self._urls = [*urls[index + 1 :], *urls[: index + 1]]
-        ask_all = [*urls[-1:], *urls[:-1]]  # so that the error names each edge
-        return request_any(ask_all, path, response_type, timeout_s=TIMEOUT_S, **options)
+        deadline = time.monotonic() + PATIENCE_S
+        while True:
+            unreachable, busy = [], []
+            for url in self._urls:
+                try:
+                    result = client.request(
+                        url, path, response_type, timeout_s=TIMEOUT_S, **options
+                    )
+                except client.NodeUnreachable as error:
+                    unreachable.append(str(error))
+                except client.NodeRefused as error:
+                    if error.status != HTTPStatus.SERVICE_UNAVAILABLE:
+                        raise
+                    busy.append(str(error))
+                else:
+                    self._urls = list(dict.fromkeys([url, *self._urls]))
+                    return result
+            if not busy or time.monotonic() >= deadline:
+                raise GslbError("; ".join([*unreachable, *(busy or [NO_EDGE])]))
+            time.sleep(1)
 
     def change[T](self, method: str, name: str, service: str, response_type: type[T]) -> T:
         path = SERVICE_DOMAIN.format(service=quote(service, safe=""), domain=name)

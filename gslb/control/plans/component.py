@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import Protocol
 
 from gslb.balancer.own_address import without_own
 from gslb.common.events import emit
@@ -56,6 +57,13 @@ SERVERS = "servers"
 log = logging.getLogger("gslb.control")
 
 
+class OfService(Protocol):
+    """A customer's domain, as far as a configuration concerns it."""
+
+    @property
+    def service(self) -> str: ...
+
+
 class Plans(Component):
     """Holds the current Plan of a node, and builds a new one whenever one of its inputs changes.
 
@@ -84,8 +92,8 @@ class Plans(Component):
         series: Assigns the shared memory cells of the workers' counters.
         recent: The client networks that have recently queried this node.
         geo: The node's copies of the GeoIP databases.
-        domains: Returns the service of each customer's domain, in any thread. Domains are no input
-            of the Plan, but every comparison of configurations needs them.
+        domains: Returns the customers' domains by name. They are no input of the Plan, but every
+            comparison of configurations needs them.
     """
 
     def __init__(
@@ -145,7 +153,7 @@ class Plans(Component):
         self._listen_addresses = [*map(split, addresses), *expand_wildcards(addresses)]
         self._excluded_servers: list[str] = []  # servers at one of gslb's own addresses
 
-        self.domains: Callable[[], Mapping[str, str]] = dict
+        self.domains: Callable[[], Mapping[str, OfService]] = dict
         self.recent = RecentNetworkCollector(context, publisher)
         self.geo = GeoDatabaseCopies(context.directory)
         self.geo.resume(self.config.geo.database, self.config.geo.asn_database)
@@ -197,6 +205,10 @@ class Plans(Component):
     async def answers(self) -> AnswersResponse:
         """Return what a sample of clients gets with the current Plan. Raises GeoError."""
         return await self.in_thread(partial(sample_answers, self.plan, self.recent.sample()))
+
+    def domain_services(self) -> dict[str, str]:
+        """Return the service of each domain. They are copied in one step, so a thread may call it."""
+        return {name: domain.service for name, domain in dict(self.domains()).items()}
 
     # Building Plans
 

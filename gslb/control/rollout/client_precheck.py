@@ -45,7 +45,7 @@ async def client_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
             *lost_routes(plans.config, config),
             *unused_routes(plans.config, config),
             *_lost_certificates(plans, config, draft),
-            *StoredDomains.under(plans.config, plans.domains()).findings(config),
+            *StoredDomains.under(plans.config, plans.domain_services()).findings(config),
             *lost_claims(old, new, saved_claims(plans.state_directory)),
         ]
 
@@ -57,7 +57,7 @@ async def access_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
     old = plans.config
 
     def compare() -> list[ConfigFinding]:
-        domains = StoredDomains.under(old, plans.domains())
+        domains = StoredDomains.under(old, plans.domain_services())
         return weaker_access(request_changes(*domains.as_aliases(old, config)))
 
     return await plans.in_thread(compare)

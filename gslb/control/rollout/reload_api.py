@@ -183,7 +183,7 @@ def describe_changes(plans: Plans, config: Config) -> list[Remark]:
     except GeoError as error:
         return as_remarks([*notes, f"the answers for clients can't be compared: {error}"])
     routes = [finding.text for finding in lost_routes(plans.config, config)]
-    domains = StoredDomains.under(plans.config, plans.domains()).effects(config)
+    domains = StoredDomains.under(plans.config, plans.domain_services()).effects(config)
     effects = as_remarks([*notes, *routes, *domains, *comparison.effects()])
     if (more := len(effects) - REMARKS_MAX) > 0:
         effects[REMARKS_MAX:] = [Remark("", f"and {more} more changes")]

@@ -167,7 +167,9 @@ class AdminView(Component):
     async def _sample_answers(self) -> AnswersResponse:
         plans = self._plans
         answers = await plans.answers()
-        domains = await plans.in_thread(lambda: StoredDomains.under(plans.config, plans.domains()))
+        domains = await plans.in_thread(
+            lambda: StoredDomains.under(plans.config, plans.domain_services())
+        )
         return replace(answers, domains=domains.served, blocked_domains=domains.blocked)
 
     def _health(self) -> Reply[Readiness]:

@@ -142,8 +142,9 @@ class ExplainApi(Component):
     def _domain(self, name: str) -> tuple[str | None, str]:
         """Return the service that serves a name as its domain, and a note for any stored domain."""
         plans, name = self._plans, name.rstrip(".").lower()
-        if (service := plans.domains().get(name)) is None:
+        if (domain := plans.domains().get(name)) is None:
             return None, ""
+        service = domain.service
         subject = f"{name} is a domain of {service}"
         if conflict := DomainAdmission(plans.config, plans.plan).conflict(name, service):
             return None, f"{subject}, but isn't served as one: {conflict}."

@@ -170,7 +170,7 @@ def test_a_later_configuration_takes_a_domain_only_with_a_confirmation(cluster):
 
 def test_a_start_with_files_that_drop_a_domain_keeps_serving_it(new_cluster):
     cluster = configured(new_cluster)
-    start(cluster)
+    cluster.start()  # the command waits until the edge accepts changes
     cluster.output("domains", "add", SHOP, "--service", NEAREST)
     cluster.stop("edge-1")
     cluster.file("gslb.yaml").set(f"services/{NEAREST}/customer_domains", False)
