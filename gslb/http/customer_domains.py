@@ -15,7 +15,7 @@ from gslb.http.own_responses import REGION_PATHS
 from gslb.http.request import host_name
 from gslb.http.request_head import RequestHead
 from gslb.model import Plan, World
-from gslb.model.domains import NO_DOMAINS, DomainRow, DomainTable
+from gslb.model.domains import NO_DOMAINS, DomainRow, PackedDomains
 
 _CHALLENGE_PATH = b"/.well-known/acme-challenge/"  # RFC 8555 §8.3
 
@@ -53,13 +53,13 @@ class CustomerDomains:
             self.own_paths = paths.union(REGION_PATHS) if paths else REGION_PATHS
             self.changed.send()
 
-    def replace(self, serial: bytes, table: DomainTable) -> None:
+    def replace(self, serial: bytes, table: PackedDomains) -> None:
         """Use a table of all domains, which includes all earlier changes."""
         if serial != self._serial:
             self._serial, self._table, self._in_table = serial, table, _positions(table)
             self.update(serial, NO_DOMAINS)
 
-    def update(self, serial: bytes, changes: DomainTable) -> None:
+    def update(self, serial: bytes, changes: PackedDomains) -> None:
         """Use all changes since the table with this serial. Those of another table are outdated."""
         if serial == self._serial:
             self._changes, self._in_changes = changes, _positions(changes)
@@ -76,7 +76,7 @@ class CustomerDomains:
         row = None if index is None else table.row(index)
         return row if row is not None and row.pem else None
 
-    def _find(self, name: str) -> tuple[DomainTable, int | None]:
+    def _find(self, name: str) -> tuple[PackedDomains, int | None]:
         table, index = self._changes, self._in_changes.get(name)
         if index is None:
             table, index = self._table, self._in_table.get(name)
@@ -100,5 +100,5 @@ class CustomerDomains:
         return None if response is None else response.encode()
 
 
-def _positions(table: DomainTable) -> dict[str, int]:
+def _positions(table: PackedDomains) -> dict[str, int]:
     return {name: index for index, name in enumerate(table.names)}

@@ -25,7 +25,7 @@ class DomainRow(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class DomainTable:
+class PackedDomains:
     """Rows in columns, so that a process maps the certificates instead of copying them.
 
     Attributes:
@@ -39,7 +39,7 @@ class DomainTable:
     content: SharedBytes = field(repr=False)
 
     @classmethod
-    def of(cls, rows: Iterable[DomainRow]) -> DomainTable:
+    def of(cls, rows: Iterable[DomainRow]) -> PackedDomains:
         """Build a table. Of several rows with one name, it has the last."""
         newest = {row.name: row for row in rows}.values()
         # Equal values become one object, which is pickled once.
@@ -64,4 +64,4 @@ class DomainTable:
         return DomainRow(self.names[index], self.services[index], pem, self.issuers[index])
 
 
-NO_DOMAINS = DomainTable.of(())
+NO_DOMAINS = PackedDomains.of(())

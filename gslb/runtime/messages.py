@@ -26,7 +26,7 @@ from gslb.health.probing.probes import ProbeTarget
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import ServerKey, SharedBytes, Status
 from gslb.model.dnssec import StaticSignatures
-from gslb.model.domains import DomainTable
+from gslb.model.domains import PackedDomains
 from gslb.model.passwords import Users
 from gslb.model.pauses import PauseCounts
 
@@ -60,7 +60,7 @@ class NewKeys(Message):
 class NewDomains(Message):
     """All customers' domains. No other table has this `serial`, even from another process."""
 
-    table: DomainTable
+    table: PackedDomains
     serial: bytes = field(default_factory=lambda: os.urandom(16))
 
 
@@ -69,7 +69,7 @@ class DomainChanges(Message):
     """All changes of domains since the NewDomains with this serial."""
 
     serial: bytes
-    table: DomainTable
+    table: PackedDomains
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from gslb.config.compile.plan import compile_plan
 from gslb.edge.frontdoor.frontdoor import FrontDoor
 from gslb.http.listeners.https_redirect import HttpsRedirect, hosts_of
 from gslb.model import RegionStatus, State, Status, World
-from gslb.model.domains import DomainRow, DomainTable
+from gslb.model.domains import DomainRow, PackedDomains
 from gslb.model.maintenance import MaintenancePage
 from gslb.steering.geo.locate import Locator
 from tests.support.clusters.sandbox import free_port
@@ -135,7 +135,7 @@ class Sites:
         self.domains[node] = domains
         domains.follow(world)
         domains.replace(
-            b"1", DomainTable.of(DomainRow(one, self.service) for one in (DOMAIN, SECOND))
+            b"1", PackedDomains.of(DomainRow(one, self.service) for one in (DOMAIN, SECOND))
         )
 
     async def _listen(self, node, server):
@@ -161,7 +161,7 @@ class Sites:
         await self._listen("redirect", self.redirect)
 
     def remove(self, node):
-        self.domains[node].update(b"1", DomainTable.of([DomainRow(DOMAIN)]))
+        self.domains[node].update(b"1", PackedDomains.of([DomainRow(DOMAIN)]))
 
     async def get(self, node, host, path="/", spelling=SPELLINGS[0]):
         request = f"{spelling(host, path)}Connection: close\r\n\r\n"
@@ -283,7 +283,7 @@ async def test_a_domain_is_redirected_to_https_only_with_a_certificate(sites):
     sites.redirect.certifies_domains = True
     reply = await sites.get("redirect", DOMAIN)
     assert (reply.status, reply.headers["X-Gslb-Error"]) == (421, "certificate_pending")
-    sites.domains["east"].update(b"1", DomainTable.of([DomainRow(DOMAIN, APP, b"a certificate")]))
+    sites.domains["east"].update(b"1", PackedDomains.of([DomainRow(DOMAIN, APP, b"a certificate")]))
     assert (await sites.get("redirect", DOMAIN, "/a")).headers["Location"] == f"https://{DOMAIN}/a"
 
 

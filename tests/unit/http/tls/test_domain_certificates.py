@@ -12,7 +12,7 @@ from gslb.http.tls.contexts import TlsTerminator
 from gslb.http.tls.loader import read_pair
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import KeyPair, ListenTls, Plan, Service, Status, World
-from gslb.model.domains import DomainRow, DomainTable
+from gslb.model.domains import DomainRow, PackedDomains
 from tests.support.tls.certificates import Authority
 
 APP, SHOP, BLOG, WAITING = "app.example.com", "shop.test", "blog.test", "waiting.test"
@@ -36,7 +36,7 @@ class DomainListener:
         self.domains = CustomerDomains()
         self.domains.follow(world(takes_domains=True))
         rows = self.row(SHOP), self.row(BLOG), DomainRow(WAITING, APP)
-        self.domains.replace(b"1", DomainTable.of(rows))
+        self.domains.replace(b"1", PackedDomains.of(rows))
         self.terminator = TlsTerminator()
         self.use(ListenTls(()))
 
@@ -95,7 +95,7 @@ def test_a_listener_with_files_presents_no_domain(listener):
 def test_a_renewal_costs_one_context_at_the_next_handshake(listener, parsed):
     before = {name: listener.connect(name)[1] for name in (APP, SHOP, BLOG)}
     first_context = listener.terminator.context
-    listener.domains.update(b"1", DomainTable.of([listener.row(SHOP), listener.row(WAITING)]))
+    listener.domains.update(b"1", PackedDomains.of([listener.row(SHOP), listener.row(WAITING)]))
     assert [name for name in before if listener.connect(name)[1] != before[name]] == [SHOP]
     assert parsed == [APP, SHOP, BLOG, SHOP]
     assert listener.terminator.context is first_context
@@ -103,12 +103,12 @@ def test_a_renewal_costs_one_context_at_the_next_handshake(listener, parsed):
 
 def test_a_removed_domain_loses_its_certificate(listener):
     assert listener.presented(SHOP) == SHOP
-    listener.domains.update(b"1", DomainTable.of([DomainRow(SHOP)]))
+    listener.domains.update(b"1", PackedDomains.of([DomainRow(SHOP)]))
     assert [listener.presented(SHOP), listener.presented(BLOG)] == [APP, BLOG]
 
 
 def test_the_changes_of_another_table_are_ignored(listener):
-    listener.domains.update(b"0", DomainTable.of([DomainRow(SHOP)]))
+    listener.domains.update(b"0", PackedDomains.of([DomainRow(SHOP)]))
     assert listener.presented(SHOP) == SHOP
 
 
