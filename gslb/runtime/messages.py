@@ -65,7 +65,7 @@ class NewDomains(Message):
 
 
 @dataclass(frozen=True, slots=True)
-class DomainChanges(Message):
+class ChangedDomains(Message):
     """All changes of domains since the NewDomains with this serial."""
 
     serial: bytes
@@ -152,7 +152,7 @@ class ProbeCommand(Message):
 
 
 # The messages that may have any size, in the order in which a worker must receive them.
-BULK = (NewKeys, NewDomains, DomainChanges, NewUsers, NewSignatures, NewPlan, NewTables)
+BULK = (NewKeys, NewDomains, ChangedDomains, NewUsers, NewSignatures, NewPlan, NewTables)
 
 
 # Worker to control

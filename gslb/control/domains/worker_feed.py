@@ -19,7 +19,7 @@ from gslb.control.plans.component import Plans
 from gslb.model import Plan
 from gslb.model.domains import NO_DOMAINS, DomainRow, PackedDomains
 from gslb.runtime.component import Component
-from gslb.runtime.messages import DomainChanges, NewDomains
+from gslb.runtime.messages import ChangedDomains, NewDomains
 from gslb.runtime.publisher import Publisher
 
 CHANGES_MAX = 256
@@ -161,4 +161,4 @@ class DomainFeed(Component):
             message = NewDomains(PackedDomains.of(row for row in newest.values() if row.service))
             self._publisher.renew(message)
             self._serial, self._changes = message.serial, NO_DOMAINS
-        self._publisher.renew(DomainChanges(self._serial, self._changes))
+        self._publisher.renew(ChangedDomains(self._serial, self._changes))

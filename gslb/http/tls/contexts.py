@@ -46,7 +46,8 @@ from gslb.model.listeners import DEFAULT_CIPHERS
 
 # A listener keeps at most this many contexts in each worker.
 CONTEXTS_MAX = 1_000
-DOMAIN_CONTEXTS_MAX = 200  # in addition, for customers' domains
+# And this many for customers' domains. It is less, because thousands of them would always fill it.
+DOMAIN_CONTEXTS_MAX = 128
 
 _VERSIONS = {"1.2": ssl.TLSVersion.TLSv1_2, "1.3": ssl.TLSVersion.TLSv1_3}
 HTTP = "http/1.1"

@@ -13,7 +13,7 @@ from gslb.node.worker.geo_locator import GeoLocator
 from gslb.node.worker.listeners import Listeners
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import (
-    DomainChanges,
+    ChangedDomains,
     Message,
     NewDomains,
     NewKeys,
@@ -76,7 +76,7 @@ class FrontDoorPlane(DataPlane):
             self._listeners.certify(message.keys)
             if self._frontdoor is not None:
                 self._frontdoor.proxy.certify(message.keys)
-        elif isinstance(message, NewDomains | DomainChanges):
+        elif isinstance(message, NewDomains | ChangedDomains):
             self._listeners.take_domains(message)
         elif isinstance(message, NewTables):
             self._geo.take(message)

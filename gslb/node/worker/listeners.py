@@ -27,7 +27,7 @@ from gslb.http.tls.material import TlsSecrets
 from gslb.model import Listener, Plan
 from gslb.node.worker.client_limits import ClientLimits
 from gslb.runtime.context import NodeContext
-from gslb.runtime.messages import DomainChanges, NewDomains
+from gslb.runtime.messages import ChangedDomains, NewDomains
 from gslb.runtime.sockets import BACKLOG
 
 if TYPE_CHECKING:
@@ -151,7 +151,7 @@ class Listeners:
         if self._plan is not None:
             self._configure_listeners(self._plan)
 
-    def take_domains(self, message: NewDomains | DomainChanges) -> None:
+    def take_domains(self, message: NewDomains | ChangedDomains) -> None:
         """Use these domains from the next handshake or request on."""
         take = self.domains.replace if isinstance(message, NewDomains) else self.domains.update
         take(message.serial, message.table)

@@ -22,8 +22,8 @@ from gslb.node.worker.geo_locator import GeoLocator
 from gslb.node.worker.listeners import Listeners
 from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import (
+    ChangedDomains,
     CheckedLoads,
-    DomainChanges,
     DrillSamples,
     FailedRequests,
     FoundSessions,
@@ -164,7 +164,7 @@ class RegionPlane(DataPlane):
             self._listeners.certify(message.keys)
             if proxy is not None:
                 proxy.certify(message.keys)
-        elif isinstance(message, NewDomains | DomainChanges):
+        elif isinstance(message, NewDomains | ChangedDomains):
             self._listeners.take_domains(message)
         elif isinstance(message, NewUsers):
             self._users = message.files

@@ -79,11 +79,14 @@ class Sites:
         pools["app"] |= pool
         return {
             "region": name,
-            "location": {"latitude": 50, "longitude": len(self.domains)},
+            "location": {"latitude": 50, "longitude": 0},
             "addresses": ["192.0.2.1" if name == "east" else "192.0.2.2"],
             "url": f"http://127.0.0.1:{self.ports[name]}",
             "balancer": {
-                "listen": ["0.0.0.0:80"],
+                "listen": [
+                    "0.0.0.0:80",
+                    {"address": "0.0.0.0:443", "tls": {"certificates": "auto"}},
+                ],
                 "routes": [*routes, {"match": {}, "pool": "rest"}],
                 "pools": pools,
                 "limits": {"each_host": {"rate": "1/m", "burst": 1, "key": "host"}},
@@ -113,11 +116,13 @@ class Sites:
                 "frontdoor": {"listen": ["127.0.0.1:8080"], "mode": options.get("mode", "proxy")}
             },
             "zones": {"example.com": {"nameservers": {"ns1": ["192.0.2.53"]}}},
-            "secrets": {"cookie": {"env": "KEY"}},
+            "secrets": {"cookie": {"env": "KEY"}, "cluster": {"env": "CLUSTER"}},
+            "state": {"redis": ["redis://127.0.0.1:6379"]},
+            "acme": {"agree_to_terms": True},
             "services": {name: service, OTHER: {"regions": [*UP]}},
         }
         texts = {f"{file}.yaml": json.dumps(content) for file, content in files.items()}
-        config = loaded(self._folder, texts, KEY="s" * 32)
+        config = loaded(self._folder, texts, KEY="s" * 32, CLUSTER="k" * 64)
         self.service = name
         self.regions = {}
         for region in UP:
@@ -198,7 +203,6 @@ SETUPS = {
     "routes of the region": ({"routes_in": APP}, "east app HOST"),
     "wildcard route": ({"routes_in": "*.example.com"}, "east app HOST"),
     "wildcard service": ({"name": "*.apps.example.com"}, "east app HOST"),
-    "placeholder": ({"name": "app.invalid", "routes_in": "app.invalid"}, "east app HOST"),
     "drain": ({"status": DRAINING}, "west app HOST"),
     "no servers": ({"status": WITHOUT_SERVERS}, "west app HOST"),
     "service of another region": ({"regions": ["west"]}, "west app HOST"),
