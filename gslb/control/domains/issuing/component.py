@@ -117,6 +117,7 @@ class DomainIssuer(Component):
         self._repeated: dict[str, int] = {}
         self._heard_repeated: dict[str, Mapping[str, int]] = {}  # by edge
         self._reported: tuple[DomainOrdersReport, JsonObject] | None = None
+        self._orders.ledger_changed.connect(members.own_changed.send)
         store.changed.connect(self._on_domains_changed)
         members.watch(self._on_report, DOMAIN_ORDERS)
 

@@ -11,6 +11,7 @@ from dataclasses import replace
 from gslb.common.events import emit
 from gslb.common.json_documents import to_json
 from gslb.common.report_fields import ReportType
+from gslb.common.signals import Signal
 from gslb.config.compile.certificate_names import delegated_name
 from gslb.control.certificates.acme import schedule
 from gslb.control.certificates.acme.account import CaAccount, CertificateRequest, Setback
@@ -46,6 +47,7 @@ class DomainOrders:
 
     Attributes:
         ledger: See OrderLedger. It is saved in the state file `acme`.
+        ledger_changed: Sent with each change, which the other edges should know at once.
         results: How many orders were "issued", and how many have "failed".
     """
 
@@ -65,6 +67,7 @@ class DomainOrders:
         self._http = http
         self._dns = dns
         self.ledger = _SAVED_LEDGER.parse(account.saved.get("domains"))
+        self.ledger_changed: Signal[[]] = Signal()
         self.results = Counter[str]()
         # Why our side can't answer challenges, by service and by how the CA would come.
         self._unready: dict[tuple[str, DomainVerdict], Setback] = {}
@@ -89,6 +92,7 @@ class DomainOrders:
         if ledger != self.ledger:
             self.ledger = ledger
             self._account.save({"domains": to_json(ledger)})
+            self.ledger_changed.send()
 
     def progress(self, domain: Domain) -> DomainProgress:
         """Return the stored progress, with the last order that still counts."""
@@ -204,6 +208,7 @@ class DomainOrders:
             return UNAVAILABLE
         self._account.end_outage()
         if schedule.account_limit_s(error, domain.name):
+            self.update_ledger([])
             return QUEUED
         if verdict.by_http and error.kind in {"connection", "unauthorized"}:
             customers = self._unreached.setdefault(domain.service, set())
