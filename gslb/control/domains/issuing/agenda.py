@@ -1,6 +1,7 @@
 """Decides when each domain is checked next. Times are on the monotonic clock."""
 
 import heapq
+import zlib
 from collections.abc import Iterator
 from enum import Enum, auto
 
@@ -30,6 +31,11 @@ def check_interval_s(age_s: float) -> float:
     return min(max(age_s * _AGE_SHARE, CHECK_MIN_S), CHECK_MAX_S)
 
 
+def first_check_s(name: str, age_s: float) -> float:
+    """Return when an edge that takes over checks a waiting domain, so that not all are due at once."""
+    return check_interval_s(age_s) * zlib.crc32(name.encode()) / 2**32
+
+
 class CheckAgenda:
     """The next check of each domain. Each operation takes logarithmic time on average."""
 
@@ -47,6 +53,10 @@ class CheckAgenda:
         heapq.heappush(heap, (at, name))
         if len(heap) > 2 * len(self._next):  # mostly plans that were replaced
             heap[:] = sorted({entry for entry in heap if self._is_planned(lane, *entry)})
+
+    def put_new(self, name: str, now: float) -> None:
+        """Plan the first check of a domain. The newest comes first, or an import would delay it."""
+        self.put(name, CheckLane.NEW, -now)
 
     def drop(self, name: str) -> None:
         self._next.pop(name, None)

@@ -36,6 +36,7 @@ from gslb.control.domains.issuing.agenda import (
     CheckAgenda,
     CheckLane,
     check_interval_s,
+    first_check_s,
 )
 from gslb.control.domains.issuing.allowance import OrderRank
 from gslb.control.domains.issuing.census import CONFLICT, DomainCensus
@@ -169,7 +170,7 @@ class DomainIssuer(Component):
                 self._agenda.drop(name)
                 self._renewals.forget(name)
                 if domain is not None and self._is_acting:
-                    self._agenda.put(name, CheckLane.NEW, time.monotonic())
+                    self._agenda.put_new(name, time.monotonic())
 
     def _served(self, name: str) -> Domain | None:
         """Return a domain, unless it was removed, or conflicts with the configuration."""
@@ -187,7 +188,7 @@ class DomainIssuer(Component):
             await self._is_used.wait()
             now = time.monotonic()
             self._decide_turn(now)
-            self._sweep(now)
+            self._sweep()
             if self._is_acting:
                 self._start_checks(now)
                 self._start_orders(now)
@@ -197,14 +198,14 @@ class DomainIssuer(Component):
         for job in self._jobs.values():
             job.task.cancel()
 
-    def _sweep(self, now: float) -> None:
+    def _sweep(self) -> None:
         unix_s = self._context.unix_s()
         self._unswept = self._unswept or list(self._store.domains)
         for name in self._unswept[-SWEPT_PER_TICK:]:
             if domain := self._served(name):
                 self._next_census.add(domain, self._store.progress(name), unix_s)
                 if self._is_acting and self._needs_check(name):
-                    self._agenda.put(name, self._first_lane(domain, unix_s), now)
+                    self._plan(domain, *self._first_check(domain, unix_s))
             elif domain := self._store.domains.get(name):
                 self._next_census.states[domain.service, CONFLICT] += 1
         del self._unswept[-SWEPT_PER_TICK:]
@@ -223,12 +224,15 @@ class DomainIssuer(Component):
         for queue in self._queues.values():
             queue.pop(name, None)
 
-    def _first_lane(self, domain: Domain, unix_s: float) -> CheckLane:
-        is_pending = self._store.progress(domain.name).pending is not None
-        if not is_pending and domain.certificate is None:
-            return CheckLane.NEW
-        is_due = is_pending or self._renewals.due_in_s(domain, unix_s) <= 0
-        return CheckLane.DUE if is_due else CheckLane.ACTIVE
+    def _first_check(self, domain: Domain, unix_s: float) -> tuple[CheckLane, float]:
+        """Return the lane and the delay for a domain that is in no place."""
+        progress = self._store.progress(domain.name)
+        if progress.obstacle:
+            return CheckLane.DUE, first_check_s(domain.name, unix_s - domain.added_at_s)
+        if not progress.is_due and domain.certificate is None:
+            return CheckLane.NEW, 0.0
+        is_due = progress.is_due or self._renewals.due_in_s(domain, unix_s) <= 0
+        return CheckLane.DUE if is_due else CheckLane.ACTIVE, 0.0
 
     def _start(
         self, domain: Domain, kind: CheckLane | OrderRank, work: Coroutine[Any, Any, None]

@@ -1,5 +1,6 @@
 """When a domain is checked and ordered, and what its customer is told."""
 
+from collections import Counter
 from dataclasses import replace
 
 import dns.rdata
@@ -10,7 +11,12 @@ from gslb.common.report_fields import ReportType
 from gslb.control.certificates.acme import schedule
 from gslb.control.certificates.acme.models import OrderAttempt, OrderError
 from gslb.control.domains.issuing import allowance, caa
-from gslb.control.domains.issuing.agenda import CheckAgenda, CheckLane, check_interval_s
+from gslb.control.domains.issuing.agenda import (
+    CheckAgenda,
+    CheckLane,
+    check_interval_s,
+    first_check_s,
+)
 from gslb.control.domains.issuing.allowance import RECENT_MAX, OrderLedger, OrderRank
 from gslb.control.domains.issuing.census import DomainCensus
 from gslb.control.domains.issuing.destination import (
@@ -140,6 +146,18 @@ def test_malformed_caa_records_are_left_to_the_ca():
 )
 def test_checks_of_a_waiting_domain_become_rarer(age_s, interval_s):
     assert check_interval_s(age_s) == pytest.approx(interval_s)
+
+
+def test_an_import_does_not_delay_the_first_check_of_a_later_domain():
+    agenda = CheckAgenda()
+    for now, name in enumerate(("imported-1", "imported-2", "later"), 1):
+        agenda.put_new(name, now)
+    assert next(agenda.take(CheckLane.NEW, 3)) == "later"
+
+
+def test_after_a_handover_10000_waiting_domains_are_checked_evenly():
+    minutes = Counter(first_check_s(f"www.{n}.example", 9 * DAY_S) // 60 for n in range(10_000))
+    assert max(minutes.values()) < 60 * CheckLane.DUE.per_second * 2 / 3
 
 
 def test_the_agenda_yields_each_name_once_from_its_last_lane():
