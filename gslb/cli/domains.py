@@ -33,7 +33,7 @@ _ABOUT_ONE_NAME = frozenset({HTTPStatus.BAD_REQUEST, HTTPStatus.CONFLICT})
 
 
 @dataclass(frozen=True, slots=True)
-class DomainChanges:
+class DomainResults:
     """The result for each name, and why the others have failed."""
 
     domains: list[DomainDetails | RemovedDomain] = field(default_factory=list)
@@ -162,7 +162,7 @@ def _change(
     names: Sequence[str], send: Callable[[str], DomainDetails | RemovedDomain], *, as_json: bool
 ) -> int:
     """Print the results as they arrive. An error that isn't about its name ends the command."""
-    changes = DomainChanges()
+    changes = DomainResults()
     for batch in batched(dict.fromkeys(names), CONCURRENT_MAX, strict=False):
         is_fatal = False
         results = run_together(lambda text: send(domain_name(text)), batch)

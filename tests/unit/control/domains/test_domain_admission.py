@@ -70,7 +70,7 @@ FOREIGN = [
         (FOREIGN, "clients reach east directly"),
         ([OUTSIDE], "no listener of the front door has automatic certificates"),
         (
-            [("gslb", OUTSIDE[1], OUTSIDE[2] | MIRROR)],
+            [("gslb", OUTSIDE[1], OUTSIDE[2] | MIRROR), *FOREIGN],
             "redirected",
         ),
         ([("gslb", "services/a.invalid", OUTSIDE[2] | {"aliases": ["a.example"]})], "no CNAME"),
