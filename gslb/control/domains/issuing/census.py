@@ -37,14 +37,11 @@ class DomainCensus:
         self.states[domain.service, state_of(domain, progress, unix_s)[0]] += 1
         self.pending[domain.service, progress.pending] += 1
         certificate = domain.certificate
-        # Only a certificate that has expired while its customer was away can be queued.
-        if (
-            certificate is None
-            or progress.pending is DomainState.WAITING
-            or progress.delay == QUEUED
-        ):
+        if certificate is None or progress.pending is DomainState.WAITING:
             return
         left_s = certificate.expires - unix_s
+        if left_s <= 0 and progress.delay == QUEUED:  # it has expired while its customer was away
+            return
         lifetime_s = certificate.expires - certificate.not_before
         if left_s < TICKET_SHARE * lifetime_s:
             self.overdue += 1

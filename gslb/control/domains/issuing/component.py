@@ -131,12 +131,6 @@ class DomainIssuer(Component):
         self._config = config
         self._checks.configure()
         services = [service for service in plan.services.values() if service.takes_domains]
-        if not services:
-            self._is_used.clear()
-            self._stop_acting()
-            self._census = DomainCensus()
-            return
-        self._is_used.set()
         regions, at_front_door = automatic_regions(config), has_automatic_front_door(config)
         self._certified = {
             one.name
@@ -144,6 +138,12 @@ class DomainIssuer(Component):
             if at_front_door or not one.region_names.isdisjoint(regions)
         }
         self._agenda = CheckAgenda()  # any result may have changed
+        if services:
+            self._is_used.set()
+        else:
+            self._is_used.clear()
+            self._stop_acting()
+            self._census = DomainCensus()
 
     def check_soon(self, name: str) -> None:
         """Have a domain checked now, by whichever edge acts. The pause after an order still holds."""
@@ -175,11 +175,9 @@ class DomainIssuer(Component):
     def _served(self, name: str) -> Domain | None:
         """Return a domain, unless it was removed, or conflicts with the configuration."""
         domain = self._store.domains.get(name)
-        return (
-            None
-            if domain is None or self._store.admission.conflict(name, domain.service)
-            else domain
-        )
+        if domain is None or self._store.admission.conflict(name, domain.service):
+            return None
+        return domain
 
     # The loop
 
@@ -204,7 +202,7 @@ class DomainIssuer(Component):
         for name in self._unswept[-SWEPT_PER_TICK:]:
             if domain := self._served(name):
                 self._next_census.add(domain, self._store.progress(name), unix_s)
-                if self._is_acting and self._needs_check(name):
+                if self._is_acting and self._needs_check(domain, unix_s):
                     self._plan(domain, *self._first_check(domain, unix_s))
             elif domain := self._store.domains.get(name):
                 self._next_census.states[domain.service, CONFLICT] += 1
@@ -212,13 +210,22 @@ class DomainIssuer(Component):
         if not self._unswept:
             self._census, self._next_census = self._next_census, DomainCensus()
 
-    def _needs_check(self, name: str) -> bool:
-        """Return whether a domain is in no place, or doesn't show why its queue has stopped."""
+    def _needs_check(self, domain: Domain, unix_s: float) -> bool:
+        """Return whether a domain is in no place, or its rank or its reason in the queue is stale."""
+        name = domain.name
         if name in self._agenda or name in self._jobs:
             return False
-        if any(name in queue for queue in self._queues.values()):
-            return bool(self._account.error) and not self._store.progress(name).delay
-        return True
+        if name not in self._queues[self._rank(domain, unix_s)]:
+            self._dequeue(name)
+            return True
+        return bool(self._account.error) and not self._store.progress(name).delay
+
+    def _rank(self, domain: Domain, unix_s: float) -> OrderRank:
+        if domain.certificate is not None and unix_s < domain.certificate.expires:
+            is_due = self._renewals.due_in_s(domain, unix_s) <= 0
+            return OrderRank.RENEWAL if is_due else OrderRank.SPARE
+        has_failed = self._orders.progress(domain).attempt.failures
+        return OrderRank.SPARE if has_failed else OrderRank.FIRST
 
     def _dequeue(self, name: str) -> None:
         for queue in self._queues.values():
@@ -288,8 +295,7 @@ class DomainIssuer(Component):
         if (verdict := await self._check(domain)) is None:
             return
         old = domain.certificate
-        is_valid = old is not None and self._context.unix_s() < old.expires
-        if old is not None and is_valid and old.source == self._account.source:
+        if old and old.source == self._account.source and self._context.unix_s() < old.expires:
             await self._renewals.fetch(domain)
             if (due_in_s := self._renewals.due_in_s(domain, self._context.unix_s())) > 0:
                 await self._orders.record(domain, obstacle="", is_due=False, delay="")
@@ -300,10 +306,7 @@ class DomainIssuer(Component):
 
         now, unix_s = time.monotonic(), self._context.unix_s()
         progress = self._orders.progress(domain)
-        if is_valid and self._renewals.due_in_s(domain, unix_s) <= 0:
-            rank = OrderRank.RENEWAL
-        else:
-            rank = OrderRank.SPARE if is_valid or progress.attempt.failures else OrderRank.FIRST
+        rank = self._rank(domain, unix_s)
         pause_s = schedule.remaining_pause_s(progress.attempt, unix_s)
         unready_s = self._orders.unready_s(domain, verdict, now)
         delay = progress.delay

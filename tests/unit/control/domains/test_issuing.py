@@ -307,6 +307,7 @@ def test_a_domain_has_a_state_and_a_reason(days_left, progress, state, ending):
         (-1, DomainProgress(), ["page"]),
         (1, LEFT, []),
         (1, replace(DUE, delay="dns"), []),
+        (6, replace(DUE, delay=QUEUED), ["page"]),
         (-9, replace(DUE, delay=QUEUED), []),
         (None, PAUSED, []),
     ],
