@@ -1,156 +1,127 @@
-"""Whose confirmation an HTTP challenge needs, and which challenges a node answers."""
+"""Which HTTP challenges a node answers, when it confirms them, and whom a failure blames."""
 
+import asyncio
+import contextlib
+import time
 from dataclasses import replace
 
 import pytest
 
-from gslb.control.cluster.members import ALIVE_S, DISCOVERY_S
-from gslb.control.domains.challenge_readiness import (
-    CHALLENGES,
-    CHALLENGES_MAX,
-    ChallengeNodes,
-    answered_regions,
-)
-from gslb.model import Leadership, RegionStatus, State, Status
-from gslb.steering.policies.fence import Fence
-from gslb.steering.restrictions import group_key
+from gslb.control.certificates.acme.models import OrderError
+from gslb.control.cluster.members import Members
+from gslb.control.domains.http_challenges import HttpChallenges, NodesNotReady
+from gslb.control.domains.store.component import DomainStore
+from gslb.model import RegionStatus, State, Status
+from gslb.runtime.shared_memory import HTTP, STATUS_NUMBER
+from tests.support.clocks.async_wait import until
+from tests.support.config.config_files import EAST
 from tests.support.control.members import hear
 
-SERVICE = "app.example.com"
-REGIONS = ["eu-west", "us-east", "ap-south"]
-RESPONSE = f"{'t' * 43}.{'k' * 43}"
-NOW = 1000.0
-CONFIRMS = {"answered_challenges": ["id"]}
-FENCE = Fence(countries={"DE": ("eu-west",)})
-DOWN = RegionStatus(State.DOWN)
-ALL_DOWN = dict.fromkeys(REGIONS, DOWN)
+APP, SHOP = "app.example.com", "shop.test"
+TOKEN = "t" * 43
+RESPONSE = f"{TOKEN}.{'k' * 43}"
+LISTEN = '["0.0.0.0:80", {address: "0.0.0.0:443", tls: {certificates: auto}}]'
+REGION = EAST.replace('["0.0.0.0:80"]', LISTEN).replace("http://", "https://")
+FILES = {
+    "gslb.yaml": """
+        cluster: test
+        zones: {example.com: {nameservers: {ns1: [192.0.2.53]}}}
+        acme: {agree_to_terms: true}
+        state: {redis: ["redis://127.0.0.1:6379"]}
+        secrets: {cluster: {file: cluster.key}}
+    """,
+    "east.yaml": REGION,
+    "west.yaml": REGION.replace("east", "west").replace("198.51.100.", "192.0.2."),
+    "cluster.key": "k" * 64,
+}
 
 
-def new_edge(new_node):
-    services = {SERVICE: {"regions": REGIONS, "customer_domains": True}}
-    edges = {
-        "edge-1": {},
-        "edge-2": {"frontdoor": {"listen": ["127.0.0.1:8080"]}},
-        "edge-3": {},
-    }
-    edge = new_node(services=services, edge={}, edges=edges)
-    edge.members.connected_at = NOW - DISCOVERY_S
-    return edge
+class ChallengedEdge:
+    """An edge with the domain SHOP, and a front door whose worker the test plays."""
+
+    def __init__(self, node):
+        scoreboard = node.context.scoreboard
+        self.worker = replace(scoreboard.rows[-1], serves=HTTP)
+        scoreboard.rows = (*scoreboard.rows[:-1], self.worker)
+        self.publisher = node.publisher
+        self.members = Members("edge-1", has_store=False)
+        self.regions = {"west": RegionStatus(State.DOWN)}
+        self.store = DomainStore(node.context, node.plans, self.members, is_new_start=False)
+        self.challenges = HttpChallenges(
+            node.context, node.plans, node.publisher, self.members, self.store, self.evaluate
+        )
+
+    def evaluate(self):
+        self.publisher.publish(Status(regions=self.regions, challenges=self.challenges.responses))
+
+    def let_worker_follow(self):
+        self.worker.header[STATUS_NUMBER] = self.publisher.number
+
+    @property
+    def confirmed(self):
+        return self.challenges.report().get("answered_challenges")
+
+
+@pytest.fixture
+async def edge(new_node):
+    node = new_node(
+        services={APP: {"regions": ["east", "west"], "customer_domains": True}}, files=FILES
+    )
+    edge = ChallengedEdge(node)
+    await edge.store.prepare()
+    for component in (edge.store, edge.challenges):
+        component.configure(node.plans.plan)
+    await edge.store.add(SHOP, APP)
+    edge.evaluate()
+    edge.let_worker_follow()
+    task = asyncio.create_task(edge.challenges.run())
+    await until(lambda: edge.confirmed == [])
+    yield edge
+    task.cancel()
+    with contextlib.suppress(asyncio.CancelledError):
+        await task
+    await edge.store.stop()
+
+
+async def test_a_node_confirms_only_what_an_edge_asks_for_a_domain_and_its_workers_have(edge):
+    def send(node, *rows, **options):
+        report = {"http_challenges": [[*row, RESPONSE] for row in rows]}
+        hear(edge.members, node, report, time.monotonic(), **options)
+
+    send("east/a", ["region", SHOP, APP])
+    send("edge-3", ["unsigned", SHOP, APP], is_signed=False)
+    send("edge-2", ["unknown", APP, APP], ["other", SHOP, "www.example.com"], ["good", SHOP, APP])
+    await until(lambda: edge.publisher.status.challenges)
+    assert edge.publisher.status.challenges == {f"{SHOP}/{TOKEN}": RESPONSE}
+    assert edge.confirmed == []
+    edge.let_worker_follow()
+    await until(lambda: edge.confirmed)
+    assert edge.confirmed == ["good"]
+
+    await edge.store.remove(SHOP, APP)
+    await until(lambda: not edge.publisher.status.challenges)
 
 
 @pytest.mark.parametrize(
-    ("status", "expected"),
-    [
-        pytest.param(Status(), REGIONS, id="unknown"),
-        pytest.param(
-            Status(regions={"us-east": RegionStatus(State.DRAINING)}), REGIONS, id="drained"
-        ),
-        pytest.param(Status(regions={"us-east": DOWN}), ["eu-west", "ap-south"], id="down"),
-        pytest.param(
-            Status(services={f"{SERVICE}@us-east": DOWN}),
-            ["eu-west", "ap-south"],
-            id="service down",
-        ),
-        pytest.param(Status(regions={"eu-west": DOWN}), REGIONS, id="down inside a fence"),
-        pytest.param(Status(regions=ALL_DOWN), REGIONS, id="all down"),
-        pytest.param(
-            Status(
-                regions=ALL_DOWN,
-                last_resort={SERVICE: ("us-east",), group_key(SERVICE, ["eu-west"]): ("eu-west",)},
-            ),
-            ["eu-west", "us-east"],
-            id="last resort",
-        ),
-        pytest.param(
-            Status(regions={"us-east": DOWN}, leaders={SERVICE: Leadership("us-east")}),
-            REGIONS,
-            id="last leader",
-        ),
-    ],
+    ("kind", "region_returns", "is_ours"),
+    [("unauthorized", True, True), ("unauthorized", False, False), ("caa", True, False)],
 )
-def test_a_challenge_needs_the_regions_that_dns_may_answer(new_node, status, expected):
-    service = replace(new_edge(new_node).plans.plan.services[SERVICE], chain=(FENCE,))
-    assert [region.name for region in answered_regions(service, status)] == expected
-
-
-def judge(edge, heard, silent=(), **options):
-    """Judge eu-west and the front door. Unless `heard` says otherwise, they confirm."""
-    for node, report in dict(silent).items():
-        hear(edge.members, node, report, NOW - ALIVE_S - 1)
-    for node, report in ({"eu-west/a": CONFIRMS, "edge-2": CONFIRMS} | heard).items():
-        if node not in silent:
-            hear(edge.members, node, report, NOW)
-    regions = edge.plans.plan.services[SERVICE].regions[:1]
-    nodes = ChallengeNodes(edge.plans.config, edge.members)
-    result = nodes.readiness(regions, "id", NOW, **options)
-    return "; ".join(result.obstacles), [region.name for region in result.in_doubt]
-
-
-STOPPED = {"stopped_by": "ada"}
-UNCONFIRMED = {"answered_challenges": ["other"]}
-
-
-@pytest.mark.parametrize(
-    ("heard", "silent", "obstacle", "in_doubt"),
-    [
-        pytest.param({}, {}, "", [], id="all confirm"),
-        pytest.param({"us-east/a": {}, "edge-3": {}}, {}, "", [], id="others don't"),
-        pytest.param(
-            {"eu-west/b": UNCONFIRMED},
-            {},
-            "eu-west/b hasn't confirmed the challenge",
-            [],
-            id="slow node",
-        ),
-        pytest.param(
-            {"edge-2": UNCONFIRMED},
-            {},
-            "edge-2 hasn't confirmed the challenge",
-            [],
-            id="slow front door",
-        ),
-        pytest.param(
-            {"eu-west/a": {}},
-            {},
-            "eu-west/a is starting, or has an older version or configuration",
-            [],
-            id="older node",
-        ),
-        pytest.param(
-            {},
-            {"eu-west/a": CONFIRMS},
-            "DNS may lead to eu-west, but none of its nodes reports",
-            [],
-            id="silent region",
-        ),
-        pytest.param({}, {"eu-west/b": CONFIRMS}, "", ["eu-west"], id="silent second node"),
-        pytest.param({"eu-west/b": STOPPED}, {}, "", ["eu-west"], id="stopping second node"),
-        pytest.param({}, {"eu-west/b": STOPPED}, "", [], id="stopped second node"),
-        pytest.param({}, {"edge-2": {}}, "", [], id="silent front door"),
-    ],
-)
-def test_a_challenge_waits_for_the_nodes_that_a_ca_may_reach(
-    new_node, heard, silent, obstacle, in_doubt
+async def test_a_failed_validation_is_our_fault_if_a_silent_region_has_returned(
+    edge, kind, region_returns, is_ours
 ):
-    assert judge(new_edge(new_node), heard, silent) == (obstacle, in_doubt)
+    async def order():
+        async with edge.challenges.answered(edge.store.domains[SHOP], TOKEN, RESPONSE):
+            if region_returns:
+                edge.regions = {}
+                edge.evaluate()
+            raise OrderError("the CA refuses", kind=kind)
 
-
-def test_a_silent_front_door_delays_a_domain_whose_addresses_lead_there(new_node):
-    obstacle, _ = judge(new_edge(new_node), {}, {"edge-2": {}, "edge-3": {}}, at_front_door=True)
-    assert obstacle == "the front door of edge-2 doesn't report"
-
-
-def test_an_edge_without_redis_trusts_no_earlier_confirmation(new_node):
-    edge = new_edge(new_node)
-    edge.members.connected_at = None
-    assert judge(edge, {}) == ("edge-1 has no steady connection to Redis", [])
-
-
-@pytest.mark.parametrize("response", [f"{RESPONSE}\n", f"../{RESPONSE}", "t" * 43, "t." + "k" * 43])
-def test_a_challenge_with_a_malformed_response_is_dropped(response):
-    assert CHALLENGES.parse([["id", "a.test", SERVICE, response]]) == ()
-
-
-def test_an_edge_can_share_only_a_limited_number_of_challenges():
-    rows = [["id", "a.test", SERVICE, RESPONSE]] * (CHALLENGES_MAX + 1)
-    assert len(CHALLENGES.parse(rows)) == CHALLENGES_MAX
+    task = asyncio.create_task(order())
+    await until(lambda: edge.publisher.status.challenges)
+    [challenge] = edge.challenges.report()["http_challenges"]
+    hear(edge.members, "east/a", {"answered_challenges": [challenge.id]}, time.monotonic())
+    edge.let_worker_follow()
+    with pytest.raises(OrderError) as caught:
+        await task
+    assert (isinstance(caught.value, NodesNotReady), caught.value.kind) == (is_ours, kind)
+    assert "http_challenges" not in edge.challenges.report()
