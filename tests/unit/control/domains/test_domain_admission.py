@@ -1,7 +1,12 @@
 """Which services may take domains, which names they may take, and what a later configuration does."""
 
-import pytest
+import textwrap
 
+import pytest
+from click.testing import CliRunner
+
+from gslb.admin.operators import Identity, identify
+from gslb.cli.main import cli
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.credentials import added_credentials
 from gslb.config.files.texts import ConfigTexts
@@ -10,7 +15,7 @@ from gslb.config.requests.changes import request_changes, weaker_access
 from gslb.control.domains.admission import DomainAdmission
 from gslb.control.domains.changes import StoredDomains
 from gslb.errors import ConfigError
-from tests.support.config.config_file import ConfigFile
+from tests.support.config.config_file import ConfigFile, parse
 from tests.support.config.config_files import FILES, write
 
 WWW, API, SHOP = "www.example.com", "api.example.com", "shop.customer.example"
@@ -202,3 +207,13 @@ def test_a_domain_that_moves_to_a_service_without_its_guard_is_weaker_access(con
         f"weaker-access/{SHOP}/*"
     ]
     assert max(len(one.services[WWW].aliases) for one in samples) == 2
+
+
+def test_a_generated_token_for_domains_can_be_pasted_into_the_configuration(configure):
+    command = ["generate", "token", "app", "--scope", "domains"]
+    assert CliRunner().invoke(cli, command).exit_code == 2
+    output = CliRunner().invoke(cli, [*command, "--service", "WWW.example.com."]).output
+    admin = parse(textwrap.dedent(output[output.index("  admin:") :]))["admin"]
+    operators = configure(("gslb", "admin", admin)).admin.operators
+    secret = next(word for word in output.split() if word.startswith("gslb_"))
+    assert identify(secret, operators) == Identity("app", "domains", frozenset({WWW}))
