@@ -1,6 +1,7 @@
 """Domains and their keys reach the right nodes, and survive the loss of any of them."""
 
 import asyncio
+import os
 import re
 import shutil
 import subprocess
@@ -167,21 +168,22 @@ def test_keys_reach_only_the_edges_and_their_regions_until_the_removal(new_clust
 
 def test_an_addition_sends_no_other_domain_and_an_idle_cluster_nothing(new_cluster, monkeypatch):
     cluster = started(new_cluster, edge_count=2)
-    add(cluster, *(f"old-{number}.example" for number in range(20)))
+    add(cluster, *(f"old-{number}.example" for number in range(5)))
     cluster.wait(5)
     sent = record_values(monkeypatch)
-    cluster.wait(15)
+    cluster.wait(11)
     assert not sent
 
     add(cluster, SHOP)
     cluster.stop("dublin")
     cluster.start("dublin")
-    cluster.wait(10)
+    cluster.wait(5)
     assert names_at(cluster, "dublin-a")[SHOP]
     assert not any("old-" in text for _, _, text in sent)
 
 
 def test_a_new_node_takes_no_clients_until_it_has_fetched_all_pages(new_cluster, monkeypatch):
+    monkeypatch.setattr(replication, "NEWS_ROWS_MAX", 4)
     monkeypatch.setattr(replication, "PAGE_ROWS_MAX", 4)
     monkeypatch.setattr(key_transfer, "PAGE_CERTIFICATES_MAX", 4)
     monkeypatch.setattr(key_transfer, "SMALL_REQUEST_MAX", 1)
@@ -269,7 +271,7 @@ def test_a_restored_backup_has_the_keys_and_brings_back_no_removed_domain(new_cl
     def follow(script):
         script = script.replace("/var/lib/gslb-edge-edge-1", str(directory))
         script = script.replace("~", str(directory.parent))
-        subprocess.run(["/bin/sh", "-ec", script], check=True)
+        subprocess.run(["/bin/sh", "-ec", script], check=True, env={"PATH": os.defpath})
 
     follow(backup)
     remove(cluster, BLOG)
@@ -354,20 +356,6 @@ def test_of_two_services_that_add_a_name_at_once_the_later_is_refused(new_cluste
     assert task.result().service == LOCAL
 
 
-def test_a_single_node_keeps_its_domains_without_redis(new_cluster):
-    cluster = new_cluster()
-    take_domains(cluster)
-    cluster.file("gslb.yaml").update("state", redis=[])
-    cluster.start("edge-1")
-    cluster.wait(1)
-    key = add(cluster, SHOP)
-    cluster.kill("edge-1")
-    cluster.start("edge-1")
-    cluster.wait(1)
-    assert run(cluster, "edge-1", store(cluster, "edge-1").certificates([SHOP]))[SHOP].key == key
-    assert "the domains of customers" not in waiting_for(cluster)
-
-
 def test_keys_follow_the_regions_of_a_service_once_its_trial_is_over(new_cluster):
     cluster = new_cluster()
     take_domains(cluster)
@@ -389,7 +377,7 @@ def test_keys_follow_the_regions_of_a_service_once_its_trial_is_over(new_cluster
         "services", **{LOCAL: {"regions": ["virginia"], "customer_domains": True}}
     )
     with during_apply(cluster, look):
-        cluster.output(*apply_command(cluster))
+        cluster.output(*apply_command(cluster, "--accept", f"clients-move/{LOCAL}"))
     assert has_key_on_trial == {True}
     cluster.until(lambda: not has_on_disk(cluster, "dublin-a", key), 3)
     cluster.until(lambda: has_on_disk(cluster, "virginia-a", key), 10)

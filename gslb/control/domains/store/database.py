@@ -3,7 +3,7 @@
 import contextlib
 import sqlite3
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -135,28 +135,33 @@ def _read_table(connection: sqlite3.Connection, node: str) -> DomainTable:
         saved: SavedLog = adapter_of(SavedLog).validate_json(states.get(log, "{}"))
         return saved
 
+    def summary_of(key: DomainKey) -> CertificateSummary | None:
+        query = "SELECT version, source, not_before, expires FROM certificates"
+        row = connection.execute(f"{query} WHERE name = ? AND service = ?", key).fetchone()
+        return None if row is None else CertificateSummary(row[0], sys.intern(row[1]), *row[2:])
+
+    def sharing_memory(row: ProgressEntry) -> ProgressEntry:
+        entry = table.entries.get((row.name, row.service))
+        if entry is None or entry.stamp != row.added:
+            return row
+        return ProgressEntry(entry.name, entry.service, entry.stamp, row.stamp, row.progress)
+
     table.entries.restore(state_of("domains"), _read_rows(connection, "domains", DomainEntry))
-    table.progress.restore(state_of("progress"), _read_rows(connection, "progress", ProgressEntry))
-    summaries = connection.execute(
-        "SELECT name, service, version, source, not_before, expires FROM certificates"
+    progress = _read_rows(connection, "progress", ProgressEntry)
+    table.progress.restore(
+        state_of("progress"), ((serial, sharing_memory(row)) for serial, row in progress)
     )
-    table.index(
-        {
-            (name, service): CertificateSummary(version, sys.intern(source), not_before, expires)
-            for name, service, version, source, not_before, expires in summaries
-        }
-    )
+    table.index(summary_of)
     return table
 
 
 def _read_rows[T](
     connection: sqlite3.Connection, log: str, row_type: type[T]
-) -> Sequence[tuple[int, T]]:
+) -> Iterator[tuple[int, T]]:
     adapter = adapter_of(Row[row_type])  # type: ignore[valid-type]  # it is only given to pydantic
     query = "SELECT serial, entry FROM entries WHERE log = ? ORDER BY serial"
-    return [
-        (serial, adapter.validate_json(row)) for serial, row in connection.execute(query, [log])
-    ]
+    for serial, row in connection.execute(query, [log]):
+        yield serial, adapter.validate_json(row)
 
 
 def _write_log(connection: sqlite3.Connection, log: str, changes: LogChanges) -> None:

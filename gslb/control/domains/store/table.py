@@ -6,7 +6,7 @@ But that map is sent and sorted as a whole, and here the cost of a change must n
 
 import sys
 from bisect import bisect_left, insort
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable
 
 from gslb.common.lww_map import AHEAD_MAX_MS, COUNT_MAX, HybridClock, Stamp
 from gslb.control.certificates.acme.models import HeldCertificate
@@ -48,12 +48,12 @@ class DomainTable:
         self._tombstones: dict[str, list[tuple[Stamp, str]]] = {}  # by service, the oldest first
         self._tombstone_count = 0
 
-    def index(self, held: Mapping[DomainKey, CertificateSummary]) -> None:
+    def index(self, summary_of: Callable[[DomainKey], CertificateSummary | None]) -> None:
         """Derive the rest from the restored logs and the certificates on disk."""
         for key, (_, entry) in self.entries.rows.items():
             self._clock.receive(*entry.stamp[:2])
-            if key in held:
-                self.held[key] = held[key]
+            if entry.version and (summary := summary_of(key)):
+                self.held[key] = summary
             self._link(entry)
             self._refresh(key)
         for _, row in self.progress.rows.values():

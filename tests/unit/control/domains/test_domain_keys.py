@@ -11,6 +11,7 @@ import pytest
 from gslb.common.json_documents import to_json
 from gslb.control.certificates.acme.envelopes import KeyExchange, new_key
 from gslb.control.cluster.members import Members
+from gslb.control.domains.store.component import DomainStore
 from gslb.control.domains.store.database import FILE, saved_domains
 from gslb.control.domains.store.key_transfer import RETRY_MIN_S, KeyFetcher, KeySupplier
 from gslb.control.domains.store.reports import DOMAINS, KEY_REQUEST, KEYS
@@ -72,6 +73,21 @@ async def test_a_removal_during_a_write_is_saved_by_the_next(new_node, load):
     await writing
     await storage.save()
     assert not (await load(context)).table.domains
+
+
+async def test_a_single_node_keeps_its_domains_without_redis(new_node, authority):
+    held = held_certificate(authority, SHOP)
+    for is_restart in (False, True):
+        node = new_node("edge-1")
+        if not is_restart:
+            (node.context.directory.path / FILE).touch()  # as if a service had taken domains
+        store = DomainStore(node.context, node.plans, Members("edge-1", has_store=False))
+        await store.prepare()
+        if not is_restart:
+            await store.add(SHOP, "app")
+            await store.put_certificate(held)
+        assert await store.certificates([SHOP]) == {SHOP: held}
+        await store.stop()
 
 
 def deliver(sender, values, members, *, is_signed=True):
