@@ -17,7 +17,7 @@ from gslb.control.domains.issuing.progress import DomainProgress
 from gslb.control.domains.models import Domain
 from gslb.control.domains.store.key_transfer import ServiceRegions, may_hold
 from gslb.control.domains.store.storage import DomainStorage
-from gslb.control.domains.store.sync import DomainSync
+from gslb.control.domains.store.sync import CATCH_UP_MAX_S, DomainSync
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused, DatabaseUnavailable
 from gslb.model import Plan
@@ -66,6 +66,7 @@ class DomainStore(Component):
         self._config: Config | None = None  # the source of `_regions`
         self._regions: ServiceRegions = {}
         self._purged_for: ServiceRegions | None = None
+        self._started_at = time.monotonic()
         # A node that is already serving when a service opts in has nothing to wait for.
         self._waits = is_new_start and plans.config.takes_domains
 
@@ -289,8 +290,11 @@ class DomainStore(Component):
         if self._sync is not None:
             is_waiting = self._sync.is_starting
         else:
-            is_waiting = self._waits and not self._storage.error
-            is_waiting &= self._members.has_store or not self.is_loaded
+            is_pending = self._members.has_store or not self.is_loaded
+            is_hopeless = (
+                self._storage.error or time.monotonic() - self._started_at > CATCH_UP_MAX_S
+            )
+            is_waiting = self._waits and is_pending and not is_hopeless
         return "the domains of customers" if is_waiting else None
 
     @property

@@ -162,8 +162,11 @@ class DomainTable:
         """Merge an entry that one of its service's regions has sent.
 
         A region's host can invent any stamp. So its entry is refused if the name is taken, and loses
-        to one that an edge brings later.
+        to one that an edge brings later. Nor may it push this edge's clock to the limit at which other
+        nodes refuse its stamps.
         """
+        if entry.stamp[0] > now_ms + AHEAD_MAX_MS // 2:
+            return
         current = self.active((entry.name, entry.service))
         is_addition = not entry.is_removed and (current is None or current.stamp != entry.stamp)
         is_full = current is None and self._active_count >= DOMAINS_MAX

@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from gslb.common.lww_map import AHEAD_MAX_MS
 from gslb.control.certificates.acme.models import CertificateChain, HeldCertificate
 from gslb.control.domains.issuing.progress import DomainProgress
 from gslb.control.domains.store import table as table_module
@@ -83,6 +84,13 @@ def test_a_region_cant_take_a_domain_with_an_earlier_stamp():
     table.recover(entry("other", 1), 0)
     assert owners(table) == {SHOP: "app"}
     assert table.active((SHOP, "other")) is None
+
+
+def test_a_region_cant_push_the_clock_of_an_edge_to_its_limit():
+    table = DomainTable("edge-1")
+    table.recover(entry(at_ms=AHEAD_MAX_MS), 0)
+    table.add("b.example", "other", 5, 0)
+    assert table.active(("b.example", "other")).stamp == (5, 0, "edge-1")
 
 
 def test_domains_beyond_the_limit_are_refused_until_one_is_removed(monkeypatch):
