@@ -26,7 +26,9 @@ CHANGES_MAX = 256
 READ_MAX = 256  # certificates in one read of the store, which limits their memory
 PAUSE_S = 0.1  # the changes within this time are sent together
 READ_TIMEOUT_S = 2.0  # a hanging disk must not keep a removal from the workers
-START_MAX_S = 5.0  # nor a node from serving its own names
+# Nor may it keep a node from serving its own names. This limits each step of the first table, and not
+# their sum, so that a host which is merely busy still starts with its domains.
+STALL_MAX_S = 10.0
 
 _CERTIFICATE_END = "-----END CERTIFICATE-----"
 
@@ -56,8 +58,7 @@ class DomainFeed(Component):
         """Build the first table, so that no worker begins to serve without its domains."""
         self._follow(self._plans.plan)
         if self._is_needed.is_set():
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._send_all(), START_MAX_S)
+            await self._try_first_table()
 
     def configure(self, plan: Plan) -> None:
         """Withdraw the domains that a new configuration claims, and restore those that it frees."""
@@ -81,8 +82,8 @@ class DomainFeed(Component):
 
     async def run(self) -> None:
         await self._is_needed.wait()
-        if self._serial is None:
-            await self._send_all()
+        while self._serial is None:
+            await self._try_first_table()
         while True:
             await self._has_unsent.wait()
             await self._send_unsent()
@@ -93,11 +94,13 @@ class DomainFeed(Component):
             self._unsent.update(names)
             self._has_unsent.set()
 
-    async def _send_all(self) -> None:
-        while not self._store.is_loaded:
-            await asyncio.sleep(PAUSE_S)
-        self._send_soon(self._store.domains)
-        await self._send_unsent()
+    async def _try_first_table(self) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(STALL_MAX_S):
+                while not self._store.is_loaded:
+                    await asyncio.sleep(PAUSE_S)
+            self._send_soon(self._store.domains)
+            await self._send_unsent()
 
     async def _send_unsent(self) -> None:
         self._has_unsent.clear()
@@ -115,9 +118,12 @@ class DomainFeed(Component):
         is_first = self._serial is None
         unread = set(filter(self._has_certificate, names))
         held: Mapping[str, HeldCertificate] = {}
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(None if is_first else READ_TIMEOUT_S):
+        try:
+            async with asyncio.timeout(STALL_MAX_S if is_first else READ_TIMEOUT_S):
                 held = await self._store.certificates(unread)
+        except TimeoutError:
+            if is_first:
+                raise
         unread -= held.keys()
         self._send_soon(unread)
 

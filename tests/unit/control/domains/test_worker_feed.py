@@ -45,6 +45,7 @@ class FedEdge:
 
     async def start(self):
         await self.store.prepare()
+        await until(lambda: self.store.is_loaded or not self.plans.plan.services[APP].takes_domains)
         await self.feed.prepare()
         self.configure(self.plans)
         self.publisher.publish(Status())
@@ -149,6 +150,17 @@ async def test_a_configuration_takes_a_name_at_once_and_a_rollback_restores_it(s
     edge.configure(new_node("edge-2", services={APP: SERVICE}, files=FILES).plans)
     assert edge.worker().service_of(SHOP) == APP
     await until(lambda: edge.pem(SHOP))
+
+
+async def test_a_start_with_a_hanging_disk_leaves_workers_their_old_table(start, monkeypatch):
+    await (await start()).add(SHOP)
+    with monkeypatch.context() as hanging:
+        hanging.setattr(worker_feed, "STALL_MAX_S", 0)
+        hanging.setattr(DomainStore, "certificates", lambda *_: asyncio.Event().wait())
+        edge = await start()
+        assert edge.publisher.newest(NewDomains) is None
+    await until(lambda: edge.publisher.newest(NewDomains))
+    assert edge.pem(SHOP)
 
 
 async def test_a_hanging_disk_keeps_no_removal_from_the_workers(start, monkeypatch):

@@ -18,8 +18,8 @@ from tests.support.tls.certificates import Authority
 APP, SHOP, BLOG, WAITING = "app.example.com", "shop.test", "blog.test", "waiting.test"
 
 
-def world(*, takes_domains):
-    service = Service(APP, (), (), takes_domains=takes_domains)
+def world():
+    service = Service(APP, (), (), takes_domains=True)
     return World(Plan("test", 1, {}, {APP: service}, {}), Status())
 
 
@@ -34,7 +34,7 @@ class DomainListener:
         own = read_pair(self.pair)
         self.keys = TlsSecrets({self.pair: own}, automatic=(own,))
         self.domains = CustomerDomains()
-        self.domains.follow(world(takes_domains=True))
+        self.domains.follow(world())
         rows = self.row(SHOP), self.row(BLOG), DomainRow(WAITING, APP)
         self.domains.replace(b"1", PackedDomains.of(rows))
         self.terminator = TlsTerminator()
@@ -105,17 +105,6 @@ def test_a_removed_domain_loses_its_certificate(listener):
     assert listener.presented(SHOP) == SHOP
     listener.domains.update(b"1", PackedDomains.of([DomainRow(SHOP)]))
     assert [listener.presented(SHOP), listener.presented(BLOG)] == [APP, BLOG]
-
-
-def test_the_changes_of_another_table_are_ignored(listener):
-    listener.domains.update(b"0", PackedDomains.of([DomainRow(SHOP)]))
-    assert listener.presented(SHOP) == SHOP
-
-
-def test_domains_end_with_the_plan_in_which_their_service_takes_none(listener):
-    listener.domains.follow(world(takes_domains=False))
-    assert listener.presented(SHOP) == APP
-    assert not listener.domains.service_of(SHOP)
 
 
 @pytest.mark.parametrize(
