@@ -100,6 +100,6 @@ class DomainChecks:
             return DomainVerdict(at_front_door=not front_doors.isdisjoint(addresses))
 
         entry = delegated_name(domain.name, domain.service, plan)
-        if entry.record in (await lookups.ask(entry.queried, "TXT")).aliases:
+        if await lookups.is_alias_of(entry.queried, entry.record):
             return DomainVerdict(by_http=False)
         return DomainVerdict(obstacle)

@@ -18,7 +18,7 @@ from ipaddress import ip_address
 
 from gslb.common.resolver.client import TRY_S, NoReply, ask_once, lookup
 from gslb.common.resolver.dns64 import native_addresses
-from gslb.common.resolver.dns_query import DnsReply, UnusableReply
+from gslb.common.resolver.dns_query import CHAIN_MAX, DnsReply, UnusableReply
 from gslb.config.files.zone_names import domains_of
 from gslb.control.certificates.acme.challenges import DNS_PORT, Address
 from gslb.model.regions import is_private
@@ -59,6 +59,19 @@ class CustomerLookups:
             return first
         rest = await self._ask_resolver(first.aliases[-1], kind)
         return replace(rest, aliases=first.aliases + rest.aliases)
+
+    async def is_alias_of(self, name: str, target: str) -> bool:
+        """Return whether the CNAMEs of a name in the zone lead to a target, which isn't looked up.
+
+        A resolver would remember that the target doesn't exist yet, and the CA may use the same one.
+        It follows no CNAME if that is the type of the query.
+        """
+        reply = await self._ask_server(name, "CNAME") or await self._ask_resolver(name, "CNAME")
+        for _ in range(CHAIN_MAX):
+            if not reply.aliases or target in reply.aliases:
+                break
+            reply = await self._ask_resolver(reply.aliases[-1], "CNAME")
+        return target in reply.aliases
 
     async def closest_caa(self, name: str) -> tuple[str, frozenset[bytes]]:
         """Return the CAA records that apply to a name, after their owner (RFC 8659 §3)."""
