@@ -11,6 +11,7 @@ import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from itertools import chain, islice
+from typing import cast
 
 from gslb.control.certificates.acme.models import OrderError
 from gslb.control.cluster.members import ALIVE_S, Members
@@ -27,6 +28,7 @@ from gslb.control.domains.challenge_readiness import (
 from gslb.control.domains.models import Domain
 from gslb.control.domains.store.component import DomainStore
 from gslb.control.plans.component import Plans
+from gslb.health.check import Check
 from gslb.health.checks.http import HttpCheck
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
@@ -242,7 +244,7 @@ class HttpChallenges(Component):
         own_host = self._plans.plan.own_host
         targets = [
             ProbeTarget(
-                check,
+                cast("Check", check),  # the registry adds its name
                 f"http://{host_port(address, HTTP_PORT)}",
                 interval_s=0.0,
                 fast_interval_s=0.0,
