@@ -60,6 +60,7 @@ MAY_START_TASKS = {  # all others use gslb/common/tasks.py, which starts them ag
     "gslb/control/dns/dnssec/keys.py",  # the same for the queries of each zone
     "gslb/control/certificates/acme/issuer.py",  # and for orders
     "gslb/control/failback/witnesses.py",  # and for the queries through witnesses
+    "gslb/control/domains/store/component.py",  # and for the loops that copy and save domains
     "gslb/http/listeners/handshakes.py",  # one for each connection, like the next two
     "gslb/control/rollout/component.py",  # whoever asked for the reload awaits it
     "gslb/control/balancing/servers/component.py",  # the same for a change
