@@ -158,7 +158,7 @@ def _read_table(connection: sqlite3.Connection, node: str) -> DomainTable:
 def _read_rows[T](
     connection: sqlite3.Connection, log: str, row_type: type[T]
 ) -> Iterator[tuple[int, T]]:
-    adapter = adapter_of(Row[row_type])  # type: ignore[valid-type]  # it is only given to pydantic
+    adapter = adapter_of(Row[row_type])  # type: ignore[misc, valid-type]  # only pydantic reads it
     query = "SELECT serial, entry FROM entries WHERE log = ? ORDER BY serial"
     for serial, row in connection.execute(query, [log]):
         yield serial, adapter.validate_json(row)

@@ -82,7 +82,7 @@ class DomainStorage:
 
     async def certificates(self, keys: Sequence[DomainKey]) -> dict[DomainKey, HeldCertificate]:
         """Return the certificates of these domains, as far as they exist and can be read."""
-        found = {}
+        found: dict[DomainKey, HeldCertificate] = {}
         for batch in batched(keys, PAGE_CERTIFICATES_MAX, strict=False):
             unsaved = self.table.unsaved_certificates
             found |= {key: held for key in batch if (held := unsaved.get(key))}

@@ -100,8 +100,10 @@ class DomainSync:
         self.wake()
 
     def report(self) -> Mapping[str, object]:
-        parts = self._entries, self._progress, self._fetcher, *self._suppliers
-        return {name: value for part in parts for name, value in part.values.items()}
+        values = {**self._entries.values, **self._progress.values, **self._fetcher.values}
+        for supplier in self._suppliers:
+            values |= supplier.values
+        return values
 
     # The loops
 
