@@ -52,6 +52,8 @@ CHANGES = {
     "POST /v1/pauses": None,  # only at an edge: see tests/simulated/primaries/test_pause.py
     "POST /v1/drill-verdicts": None,  # likewise: see tests/simulated/drills/test_drill_verdicts.py
     "POST /v1/maintenance": None,  # likewise: see tests/simulated/overrides/test_maintenance.py
+    "PUT /v1/services/{service}/domains/{domain}": None,  # likewise: see tests/simulated/domains/
+    "DELETE /v1/services/{service}/domains/{domain}": None,
     "POST /v1/rollout/probes": None,  # it changes no state
     "POST /v1/preflight": None,  # nor do these two
     "POST /v1/preflight/probes": None,
@@ -175,7 +177,7 @@ def test_a_dry_run_of_every_change_says_what_it_would_do_and_does_nothing(box, u
         status, said = order(method, f"{path}{mark}dry_run=yes", body)
         needs_body = name in {"POST /v1/bundle", "POST /v1/pauses", "POST /v1/drill-verdicts"}
         needs_body |= name == "POST /v1/maintenance"
-        assert status == 200 or needs_body or "/preflight" in name, (name, said)
+        assert status == 200 or needs_body or re.search("/preflight|/domains", name), (name, said)
         assert state(url) == before, name
         if change is not None:  # the same without it does have an effect, so that it would be seen
             status, said = order(method, path, body)
