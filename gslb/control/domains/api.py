@@ -18,10 +18,10 @@ from gslb.admin.operators import (
 from gslb.common.signals import Signal
 from gslb.control.domains.admission import NO_SERVICE
 from gslb.control.domains.events import Action, DomainEvents
-from gslb.control.domains.issuing.progress import state_of
 from gslb.control.domains.models import DOMAINS_MAX, Domain
 from gslb.control.domains.names import domain_name
 from gslb.control.domains.pages import SortedDomains
+from gslb.control.domains.progress import state_of
 from gslb.control.domains.responses import (
     CONFLICT,
     DomainChangeQuery,

@@ -13,7 +13,7 @@ import pytest
 
 from gslb.control.cluster.sync.outbox import Outbox
 from gslb.control.domains.issuing.component import DomainIssuer
-from gslb.control.domains.issuing.progress import DomainProgress
+from gslb.control.domains.progress import DomainProgress
 from gslb.control.domains.store import key_transfer, replication, sync
 from gslb.control.domains.store.reports import KEY_PAGE
 from gslb.errors import ChangeRefused

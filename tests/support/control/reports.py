@@ -7,7 +7,7 @@ from typing import Any
 
 from gslb.common.json_documents import to_json
 from gslb.control.availability.sums import Estimate, HourSums
-from gslb.control.domains.issuing.progress import DomainProgress
+from gslb.control.domains.progress import DomainProgress
 from gslb.control.traffic.history.models import (
     HistoryReply,
     HistoryRequest,

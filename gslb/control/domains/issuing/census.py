@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from gslb.common.text import counted
 from gslb.control.certificates.acme.problems import TICKET_SHARE, is_urgent
 from gslb.control.certificates.problems import describe_expiry
-from gslb.control.domains.issuing.progress import QUEUED, DomainProgress, DomainState, state_of
 from gslb.control.domains.models import Domain
+from gslb.control.domains.progress import QUEUED, DomainProgress, DomainState, state_of
 from gslb.model.problems import Problem, Subject
 
 CONFLICT = "conflict"  # as a state in the metric

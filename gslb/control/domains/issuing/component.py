@@ -50,9 +50,9 @@ from gslb.control.domains.issuing.edges import (
     acting_edge,
 )
 from gslb.control.domains.issuing.orders import DomainOrders
-from gslb.control.domains.issuing.progress import QUEUED, UNAVAILABLE, DomainState
 from gslb.control.domains.issuing.renewals import DomainRenewals
 from gslb.control.domains.models import Domain
+from gslb.control.domains.progress import QUEUED, UNAVAILABLE, DomainState
 from gslb.control.domains.store.component import DomainStore
 from gslb.control.plans.component import Plans
 from gslb.model import Plan

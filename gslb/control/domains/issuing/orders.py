@@ -22,14 +22,14 @@ from gslb.control.domains.issuing import allowance
 from gslb.control.domains.issuing.allowance import OrderLedger, OrderRank
 from gslb.control.domains.issuing.census import DomainCensus
 from gslb.control.domains.issuing.destination import DomainVerdict
-from gslb.control.domains.issuing.progress import (
+from gslb.control.domains.models import Domain
+from gslb.control.domains.progress import (
     QUEUED,
     UNAVAILABLE,
     DomainProgress,
     DomainState,
     delay_of,
 )
-from gslb.control.domains.models import Domain
 from gslb.control.domains.store.component import DomainStore
 from gslb.control.plans.component import Plans
 from gslb.runtime.context import NodeContext

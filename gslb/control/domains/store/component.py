@@ -13,8 +13,8 @@ from gslb.config.schema.config import Config
 from gslb.control.certificates.acme.models import HeldCertificate
 from gslb.control.cluster.members import Members
 from gslb.control.domains.admission import DomainAdmission
-from gslb.control.domains.issuing.progress import DomainProgress
 from gslb.control.domains.models import Domain
+from gslb.control.domains.progress import DomainProgress
 from gslb.control.domains.store.key_transfer import ServiceRegions, may_hold
 from gslb.control.domains.store.storage import DomainStorage
 from gslb.control.domains.store.sync import CATCH_UP_MAX_S, DomainSync

@@ -19,7 +19,7 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.control.certificates.acme.models import Digest, Encoded, KeyDelivery
-from gslb.control.domains.issuing.progress import DomainProgress
+from gslb.control.domains.progress import DomainProgress
 from gslb.model.regions import MEMBERS_MAX
 from gslb.model.types import HOST_NAME_MAX
 

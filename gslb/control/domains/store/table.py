@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable
 
 from gslb.common.lww_map import AHEAD_MAX_MS, COUNT_MAX, HybridClock, Stamp
 from gslb.control.certificates.acme.models import HeldCertificate
-from gslb.control.domains.issuing.progress import DomainProgress
 from gslb.control.domains.models import DOMAINS_MAX, CertificateSummary, Domain
+from gslb.control.domains.progress import DomainProgress
 from gslb.control.domains.store.change_log import ChangeLog
 from gslb.control.domains.store.reports import DomainEntry, DomainKey, ProgressEntry
 from gslb.errors import ChangeRefused

@@ -6,7 +6,7 @@ import pytest
 
 from gslb.common.lww_map import AHEAD_MAX_MS
 from gslb.control.certificates.acme.models import CertificateChain, HeldCertificate
-from gslb.control.domains.issuing.progress import DomainProgress
+from gslb.control.domains.progress import DomainProgress
 from gslb.control.domains.store import table as table_module
 from gslb.control.domains.store.change_log import ChangeLog
 from gslb.control.domains.store.reports import DOMAIN_ROWS, DomainEntry, LogPosition

@@ -26,8 +26,8 @@ from gslb.control.domains.issuing.destination import (
 )
 from gslb.control.domains.issuing.edges import acting_edge
 from gslb.control.domains.issuing.lookups import may_be_asked
-from gslb.control.domains.issuing.progress import QUEUED, UNAVAILABLE, DomainProgress, state_of
 from gslb.control.domains.models import CertificateSummary, Domain
+from gslb.control.domains.progress import QUEUED, UNAVAILABLE, DomainProgress, state_of
 from gslb.model import Location, Plan, Region, RegionAddresses, Service, Status
 
 HOUR_S = 3600
