@@ -73,6 +73,7 @@ nav:
           - Passwords: howto/passwords.md
           - Single sign-on: howto/single-sign-on.md
           - Sessions and logins: howto/sessions.md
+          - Applications with tenants: howto/tenants.md
           - Overload: howto/overload.md
           - Fast failover for browsers: howto/browsers.md
           - gRPC and real-time applications: howto/grpc.md
