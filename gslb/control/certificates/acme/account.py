@@ -9,6 +9,7 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from functools import partial
+from typing import TYPE_CHECKING
 
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject, from_json
@@ -28,7 +29,10 @@ from gslb.control.plans.component import Plans
 from gslb.errors import TlsError
 from gslb.runtime.context import NodeContext
 lazy from gslb.control.certificates.acme import envelopes
-lazy from gslb.control.certificates.acme.client import AcmeClient, AcmeOrder
+lazy from gslb.control.certificates.acme.client import AcmeClient
+
+if TYPE_CHECKING:
+    from gslb.control.certificates.acme.client import AcmeOrder
 
 CALL_MAX_S = 90.0  # for a few requests to the CA
 
