@@ -12,7 +12,7 @@ import socket
 import sys
 import time
 import weakref
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any
 
@@ -20,6 +20,8 @@ from tests.simulation.network import FIRST_DESCRIPTOR, SimulatedPoll, SimulatedS
 from tests.simulation.processes import Process, clock, current_process
 
 TURN_S = 1e-6  # each turn of the loop takes this long, so that a busy loop can't stop the clock
+
+_counters: dict[type, Iterator[int]] = {}  # see `hash_by_creation`
 
 
 def _may_run(handle: asyncio.Handle) -> bool:
@@ -51,6 +53,8 @@ class Selector(selectors.SelectSelector):
         readable = network.readable & self._readers
         for descriptor, _ in self._real.poll(0):
             readable.add(descriptor)
+        if not (readable or self._writers):
+            return []
         handles = []
         for descriptor in sorted(readable):
             reader, _ = self._fd_to_key[descriptor].data
@@ -63,6 +67,14 @@ class Selector(selectors.SelectSelector):
                 if _may_run(writer):
                     handles.append(writer)
         return handles
+
+
+class _Timer(asyncio.TimerHandle):
+    """Leaves out the bookkeeping for asyncio's own heap."""
+
+    __slots__ = ()
+    __init__ = asyncio.Handle.__init__
+    cancel = asyncio.Handle.cancel
 
 
 class SimulatedLoop(asyncio.SelectorEventLoop):
@@ -82,6 +94,7 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
         self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
         self._timer_numbers = itertools.count()
         self.time = clock.monotonic
+        self.get_debug = bool  # returns False, and each handle and future asks
         self.owners = weakref.WeakKeyDictionary[asyncio.Task[Any], Process | None]()
 
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
@@ -91,6 +104,29 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
         self.owners[task] = process
         return task
 
+    def call_soon(
+        self,
+        callback: Callable[..., object],
+        *args: object,
+        context: contextvars.Context | None = None,
+    ) -> asyncio.Handle:
+        handle = asyncio.Handle(callback, args, self, context)
+        self._ready.append(handle)
+        return handle
+
+    def call_later(
+        self,
+        delay: float,
+        callback: Callable[..., object],
+        *args: object,
+        context: contextvars.Context | None = None,
+    ) -> asyncio.TimerHandle:
+        when = self.time() + delay
+        timer = _Timer(callback, args, self, context)
+        timer._when = when
+        heapq.heappush(self._timers, (when, next(self._timer_numbers), timer))
+        return timer
+
     def call_at(
         self,
         when: float,
@@ -98,7 +134,8 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
         *args: object,
         context: contextvars.Context | None = None,
     ) -> asyncio.TimerHandle:
-        timer = asyncio.TimerHandle(when, callback, args, self, context)
+        timer = _Timer(callback, args, self, context)
+        timer._when = when
         heapq.heappush(self._timers, (when, next(self._timer_numbers), timer))
         return timer
 
@@ -179,6 +216,7 @@ def start_loop(seed: int) -> SimulatedLoop:
     """Seed all random numbers, and create the event loop. It runs only in `run_until`."""
     random.seed(seed)
     network.chance.seed(seed)
+    _counters.update({cls: itertools.count() for cls in _counters})
     loop = SimulatedLoop()
     asyncio._set_running_loop(loop)
     return loop
@@ -219,11 +257,11 @@ def _seed_everything_from_random() -> None:
 def hash_by_creation(cls: type) -> None:
     """Make the order of these objects in a set independent of their addresses in memory."""
     numbers: dict[int, int] = {}
-    counter = itertools.count()
+    _counters[cls] = itertools.count()
 
     def create(subclass: type, *_: object, **__: object) -> object:
         instance = object.__new__(subclass)
-        numbers[id(instance)] = next(counter)
+        numbers[id(instance)] = next(_counters[cls])
         return instance
 
     cls.__new__ = create

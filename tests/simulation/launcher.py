@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from tests.simulation import event_loop
+from tests.simulation import event_loop, quick_dataclasses
 
 
 class SimulationCrashed(Exception):
@@ -24,10 +24,15 @@ def load_simulator() -> None:
         command = [sys.executable, *sys.orig_argv[1:]]
         os.execve(sys.executable, command, os.environ | {"PYTHONHASHSEED": "0"})  # noqa: S606 - this program
     sys.dont_write_bytecode = False  # compiling gslb takes longer than most simulated tests
+    # For good, also in the forks: finalizers would run at times that depend on more than the seed.
+    gc.disable()
+    gc.collect = lambda: 0  # each worker calls it once, and would copy the parent's memory
     event_loop.install()
+    quick_dataclasses.install()
     importlib.import_module("tests.simulation.cluster").prepare()
     importlib.import_module("tests.simulation.shortcuts").install()
     importlib.import_module("tests.support.proxy.request_phases").enforce_placements()
+    importlib.import_module("tests.simulation.warm_up").run()
 
 
 def run_forked[T](simulation: Callable[[Path], T]) -> T:
@@ -66,8 +71,6 @@ def _fork[T](simulation: Callable[[Path], T]) -> Callable[[], T]:
 
 def _run_as_child(simulation: Callable[[Path], object], result: Path) -> None:
     try:
-        gc.disable()  # finalizers would run at times that depend on more than the seed
-        gc.collect = lambda: 0  # each worker calls it once, and would copy the parent's memory
         result.write_bytes(pickle.dumps(simulation(result.parent)))
     except BaseException:  # noqa: BLE001 - the child must never return
         traceback.print_exc()

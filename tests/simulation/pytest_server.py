@@ -55,16 +55,25 @@ class Fixtures:
 
 def run_test(test_id: str, folder: Path) -> dict[str, object]:
     arguments = [test_id, "--basetemp", str(folder / "test"), *OPTIONS]
+    # Otherwise pytest would list each directory from the root of the file system down to the test.
+    arguments += ["--confcutdir", str(Path(test_id.partition("::")[0]).parent)]
     with contextlib.redirect_stdout(io.StringIO()) as output:
         exit_code = pytest.main(arguments, plugins=[Fixtures()])
     return {"passed": exit_code == pytest.ExitCode.OK, "output": output.getvalue()}
 
 
-def main() -> None:
+def prepare() -> None:
+    """Do once what would be the same in each fork."""
     os.environ.pop("PYTEST_ADDOPTS", None)
     load_simulator()
     for module in ("helpers", "config_edits", "http_clients"):  # most tests import these
         importlib.import_module(f"tests.simulation.{module}")
+    with contextlib.redirect_stdout(io.StringIO()):
+        pytest.main([*OPTIONS, "--help"])  # loads its plug-ins
+
+
+def main() -> None:
+    prepare()
     for line in sys.stdin:
         result = run_forked(partial(run_test, line.removesuffix("\n")))
         print(json.dumps(result), flush=True)

@@ -1,26 +1,32 @@
 """Saves CPU time in the simulator without changing what the nodes do or see."""
 
 import importlib
+import inspect
 import pkgutil
+from collections.abc import Callable
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, get_type_hints
 
 from fakeredis.commands_mixins import scripting_mixin
 from fakeredis.model import is_write_command
 
 import gslb
+from gslb.admin import handlers
 from gslb.common import json_documents
+from gslb.common.packaged_data import geo_database
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.config.compile.fingerprints import fingerprints
 from gslb.config.files.revisions import Revisions
 from gslb.config.load import load
 from gslb.control.balancing.autoscaling.models import SavedScaling
 from gslb.control.health.models import SavedRegions, SavedServers
+from gslb.control.status import api
 from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.model import Location
 from gslb.steering.cables import cable_km
 from gslb.steering.geo.cities import country_of
+from gslb.steering.geo.database import Database
 
 NOT_PRELOADED = ("gslb.__main__", "gslb.control.certificates.acme.client", "gslb.tools.")
 SAMPLE_CONFIG = Path(__file__).resolve().parents[2] / "regions"
@@ -28,6 +34,9 @@ SAMPLE_CONFIG = Path(__file__).resolve().parents[2] / "regions"
 
 def install() -> None:
     _preload()
+    _share_packaged_database()
+    # Each node asks again for the types of the functions of its API.
+    handlers.get_type_hints = api.get_type_hints = _type_hints
     scripting_mixin.LUA_MODULE.LuaRuntime = _Lua
     # It lists all globals at each `redis.call`. The tests with a real Redis would show a new one.
     scripting_mixin._check_for_lua_globals = lambda *_: None
@@ -48,6 +57,32 @@ def _preload() -> None:
     country_of(nowhere)
     cable_km(nowhere, nowhere)
     is_write_command(b"set")
+
+
+def _share_packaged_database() -> None:
+    """Map the packaged GeoIP database instead of reading it, and look up each address only once.
+
+    Each node still makes its own copy. Copies have the stamp of the original.
+    """
+    packaged = Database(geo_database(), mapped=True)
+    look_up = cache(packaged.lookup)
+    open_file = Database.__init__
+
+    def open_shared(database: Database, path: str | Path, *, mapped: bool = False) -> None:
+        open_file(database, path, mapped=mapped or Path(path) == packaged.path)
+        if database.stamp == packaged.stamp:
+            database.lookup = look_up
+
+    Database.__init__ = open_shared
+
+
+def _type_hints(function: Callable[..., object], **options: bool) -> dict[str, Any]:
+    if not inspect.ismethod(function):
+        return get_type_hints(function, **options)
+    return dict(_method_hints(function.__func__, **options))
+
+
+_method_hints = cache(get_type_hints)
 
 
 class _Lua(scripting_mixin.LUA_MODULE.LuaRuntime):
