@@ -103,6 +103,7 @@ class SeriesTable:
         self.forgotten = Counter[str]()
         self._removed = defaultdict[int, dict[str, _RemovedCells]](dict)  # by width, oldest first
         self._next_free_cell = SCRATCH_CELLS
+        self._by_metric: dict[str, tuple[tuple[Labels, int], ...]] = {}  # the results of `series`
 
     def assign(
         self, plan: Plan, servers: Iterable[str] = (), rows: Sequence[Cells] = (), oldest: int = 0
@@ -117,6 +118,7 @@ class SeriesTable:
             rows: The cells of the workers. Those that are reused are cleared.
             oldest: The oldest generation of a Plan that a worker uses.
         """
+        self._by_metric.clear()
         series = _series_keys(plan)
         servers = list(servers)
         wanted = dict.fromkeys([*series, *servers])
@@ -161,8 +163,13 @@ class SeriesTable:
         """Return a copy of the part of each row that is in use."""
         return [memoryview(bytes(row[: self._next_free_cell])).cast("q") for row in rows]
 
-    def series(self, name: str) -> Iterator[tuple[Labels, int]]:
-        """Yield the labels and the first cell of each series of a metric, even of removed ones."""
+    def series(self, name: str) -> tuple[tuple[Labels, int], ...]:
+        """Return the labels and the first cell of each series of a metric, even of removed ones."""
+        if name not in self._by_metric:
+            self._by_metric[name] = tuple(self._find_series(name))
+        return self._by_metric[name]
+
+    def _find_series(self, name: str) -> Iterator[tuple[Labels, int]]:
         removed = self._removed[METRICS[name].width].items()
         slots = ((key, cells.first_cell) for key, cells in removed)
         for key, slot in itertools.chain(self.slots.items(), slots):
