@@ -6,7 +6,6 @@ They keep their hashes, but no longer refuse assignments. mypy and all other tes
 import dataclasses
 from collections.abc import Callable
 from functools import cache
-from operator import attrgetter
 from typing import Any
 
 _standard_replace = dataclasses.replace
@@ -20,21 +19,24 @@ def install() -> None:
 
 
 def _replace(instance: Any, /, **changes: Any) -> Any:
-    cls = type(instance)
-    positions, read = _arguments_of(cls)
-    if read is None or not changes.keys() <= positions.keys():
+    names, copy = _copier_of(type(instance))
+    if copy is None or not names.issuperset(changes):
         return _standard_replace(instance, **changes)
-    values = [*read(instance)]
+    new = copy(instance)
     for name, value in changes.items():
-        values[positions[name]] = value
-    return cls(*values)
+        setattr(new, name, value)
+    return new
 
 
 @cache
-def _arguments_of(cls: type) -> tuple[dict[str, int], Callable[[Any], tuple[Any, ...]] | None]:
-    """Return each field's position and a reader for all, if they are just the arguments of `cls`."""
+def _copier_of(cls: type) -> tuple[frozenset[str], Callable[[Any], Any] | None]:
+    """Return the fields, and a function that copies them if `__init__` does nothing else."""
     names = tuple(field.name for field in dataclasses.fields(cls))
     code = getattr(cls.__init__, "__code__", None)
-    if len(names) < 2 or code is None or code.co_varnames[1 : code.co_argcount] != names:
-        return {}, None
-    return {name: position for position, name in enumerate(names)}, attrgetter(*names)
+    is_plain = code is not None and code.co_filename == "<string>" and code.co_names == names
+    if not is_plain or cls.__setattr__ is not object.__setattr__:
+        return frozenset(), None
+    lines = ["def copy(old):", "new = create(cls)", *(f"new.{one} = old.{one}" for one in names)]
+    namespace = {"create": object.__new__, "cls": cls}
+    exec("\n    ".join([*lines, "return new"]), namespace)  # noqa: S102 - as dataclasses does
+    return frozenset(names), namespace["copy"]

@@ -8,7 +8,6 @@ from functools import cache
 from pathlib import Path
 from typing import Any, get_type_hints
 
-from fakeredis.commands_mixins import scripting_mixin
 from fakeredis.model import is_write_command
 
 import gslb
@@ -27,6 +26,8 @@ from gslb.model import Location
 from gslb.steering.cables import cable_km
 from gslb.steering.geo.cities import country_of
 from gslb.steering.geo.database import Database
+from gslb.store import signatures
+from tests.simulation import quick_redis
 
 NOT_PRELOADED = ("gslb.__main__", "gslb.control.certificates.acme.client", "gslb.tools.")
 SAMPLE_CONFIG = Path(__file__).resolve().parents[2] / "regions"
@@ -37,9 +38,9 @@ def install() -> None:
     _share_packaged_database()
     # Each node asks again for the types of the functions of its API.
     handlers.get_type_hints = api.get_type_hints = _type_hints
-    scripting_mixin.LUA_MODULE.LuaRuntime = _Lua
-    # It lists all globals at each `redis.call`. The tests with a real Redis would show a new one.
-    scripting_mixin._check_for_lua_globals = lambda *_: None
+    quick_redis.install()
+    # Each heartbeat and value reaches every node, and from each Redis.
+    signatures.is_valid_signature = cache(signatures.is_valid_signature)
 
 
 def _preload() -> None:
@@ -83,13 +84,3 @@ def _type_hints(function: Callable[..., object], **options: bool) -> dict[str, A
 
 
 _method_hints = cache(get_type_hints)
-
-
-class _Lua(scripting_mixin.LUA_MODULE.LuaRuntime):
-    """fakeredis would compile a script for each call, and then collect all garbage."""
-
-    def __init__(self, *_: object, **__: object) -> None:
-        self._compile = cache(self.compile)
-
-    def execute(self, script: bytes | str, *args: object) -> Any:
-        return None if script == "collectgarbage()" else self._compile(script)(*args)
