@@ -71,6 +71,8 @@ def _pexpire(database: Any, item: Any, key: bytes, ttl_ms: Any, *options: Any) -
 def _zrevrangebyscore(_database: Any, item: Any, _key: bytes, *args: Any) -> list[bytes] | None:
     match item.value, args:
         case ZSet(), (int() | b"+inf" as high, int() | b"-inf" as low, b"LIMIT", 0, int(count)):
+            if count < 0:
+                return None
             found = sorted(((score, name) for name, score in item.value.items()), reverse=True)
             return [name for score, name in found if float(low) <= score <= float(high)][:count]
     return None

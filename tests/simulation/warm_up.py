@@ -6,18 +6,27 @@ anyway, so gslb keeps nothing in its modules that one node could learn from anot
 """
 
 import asyncio
+import contextvars
 import logging
 import tempfile
 from pathlib import Path
 
 from tests.simulation.cluster import Cluster
 from tests.simulation.network import network
-from tests.simulation.processes import clock, current_process
+from tests.simulation.processes import clock
 from tests.simulation.topology import Topology
 
 
 def run() -> None:
     handlers = list(logging.getLogger().handlers)
+    contextvars.Context().run(_play)
+    logging.getLogger().handlers[:] = handlers
+    asyncio._set_running_loop(None)
+    network.__init__()
+    clock.__init__()
+
+
+def _play() -> None:
     with tempfile.TemporaryDirectory(prefix="gslb-simulation-") as folder:
         cluster = Cluster(Topology(), Path(folder))
         cluster.start()
@@ -27,8 +36,3 @@ def run() -> None:
         cluster.gslb("status")
         cluster.gslb("drain", "dublin", "--dry-run")
         cluster.kill(*cluster.programs)
-    logging.getLogger().handlers[:] = handlers
-    asyncio._set_running_loop(None)
-    current_process.set(None)
-    network.__init__()
-    clock.__init__()

@@ -23,6 +23,7 @@ from gslb.common import telemetry
 from gslb.common.events import EVENTS_MAX
 from gslb.common.logs import THROTTLED_KEYS_MAX
 from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
+from gslb.common.metrics import METRICS
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.control.balancing.servers import replication
 from gslb.control.dns.floods import resolvers
@@ -91,6 +92,7 @@ HISTORIES = {
     "the file targets": UNUSED_NAMES_MAX,
     "the files tables": prefix_tables.FILES_MAX,
     "SeriesTable._removed": 3,  # a table for each width, whose cells are reused beyond LEFT_MAX
+    "SeriesTable._by_metric": len(METRICS),  # an index of the series, including the removed ones
     # Caches of clients and their sessions.
     "the file known-resolvers": resolvers.ENTRIES_MAX,
     "OutcomeHistory._seen_at": CLIENTS_MAX,

@@ -377,3 +377,14 @@ def test_own_finds_only_series_with_a_cell():
     name = "gslb_dns_queries_total"
     assert counters.own(name, transport="udp") == counters.index(name, transport="udp")
     assert counters.own(name, transport="pigeon") is None
+
+
+def test_the_series_of_a_metric_follow_a_new_plan():
+    def answered():
+        return {labels for labels, _ in series.series("gslb_dns_answers_by_region_total")}
+
+    series = SeriesTable()
+    series.assign(edge_plan({"www": ["a"]}))
+    assert ("www", "b") not in answered()
+    series.assign(edge_plan({"www": ["b"]}))
+    assert {("www", "a"), ("www", "b")} <= answered()
