@@ -16,6 +16,7 @@ from tests.simulation.disturbances import (
     terms_of,
     violations,
 )
+from tests.simulation.known_defects import assert_no_violations, known_defect
 from tests.simulation.promises import ABOUT_WRITES
 
 
@@ -26,10 +27,6 @@ def played(new_cluster, name):
 
 def long(*names):
     return [pytest.param(name, marks=pytest.mark.long) for name in names]
-
-
-def known_to_fail(value, reason):
-    return pytest.param(value, marks=pytest.mark.xfail(strict=True, reason=reason))
 
 
 @pytest.mark.long
@@ -80,15 +77,10 @@ def test_requests_wait_for_a_restart_behind_a_proxy_that_closes_connections(new_
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "invariant",
-    [
-        known_to_fail("an_outage_pages", "users move after 5 s, but the page takes 80 s, not 75 s"),
-        known_to_fail("figures_are_true", "the status has errors that no client has seen"),
-    ],
-)
-def test_a_dead_application_behind_a_proxy_that_passes_tcp_checks(new_cluster, invariant):
-    assert invariant not in {one.invariant for one in violations(*played(new_cluster, "27"))}
+@known_defect("the page takes 80 s, not 75 s, and the status has errors that no client has seen")
+def test_a_dead_application_behind_a_proxy_that_passes_tcp_checks_pages_in_time(new_cluster):
+    found = violations(*played(new_cluster, "27"))
+    assert_no_violations(found, known={"an_outage_pages", "figures_are_true"})
 
 
 def test_no_known_limit_concerns_writes():

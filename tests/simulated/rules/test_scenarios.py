@@ -12,6 +12,7 @@ import pytest
 from gslb.config.schema.services import FAILOVER_DELAY_S
 from tests.simulation.invariant_steering import stall_s
 from tests.simulation.invariants import violations
+from tests.simulation.known_defects import assert_no_violations, known_defect
 from tests.simulation.scenario import (
     EXPIRES,
     SKIP_CANARY,
@@ -199,8 +200,8 @@ def test_a_region_without_servers_is_preferred_to_one_that_is_drained_and_off(ne
 
 
 @pytest.mark.long
-@pytest.mark.xfail(strict=True, reason="the status says `ok` while the region doesn't respond")
+@known_defect("the status says `ok` while the region doesn't respond")
 def test_the_status_does_not_call_a_region_healthy_whose_only_node_crawls(new_cluster):
     scenario = generate(25)
     trace = Simulation(scenario, new_cluster(scenario.seed, **asdict(scenario.topology))).run()
-    assert violations(scenario, trace) == []
+    assert_no_violations(violations(scenario, trace), known={"verdicts_are_true"})
