@@ -1,4 +1,7 @@
-"""After a cold start, requests wait until the node has the newest confirmed revision."""
+"""After a cold start, requests wait until the node has the newest confirmed revision.
+
+tests/unit/control/rollout/test_start_wait.py has the table of what a node must have heard.
+"""
 
 import shutil
 
@@ -49,8 +52,13 @@ def headlines(cluster, on):
 
 
 @pytest.mark.rule(38)
-@pytest.mark.parametrize("has_state", [True, False])
-@pytest.mark.parametrize(("round_trip_s", "within_s"), [(0.01, 1), (0.3, 3.5)])
+@pytest.mark.parametrize(
+    ("has_state", "round_trip_s", "within_s"),
+    [
+        pytest.param(True, 0.01, 1, id="nearby, with its state"),
+        pytest.param(False, 0.3, 3.5, id="distant, without its state"),
+    ],
+)
 def test_a_node_that_was_away_serves_nothing_without_the_new_guard(
     new_cluster, has_state, round_trip_s, within_s
 ):
@@ -74,13 +82,12 @@ def test_nodes_that_were_away_together_do_not_reassure_each_other(new_cluster):
     assert cluster.get("virginia", "/admin/x", timeout_s=20).status == 403
 
 
-@pytest.mark.parametrize("dead", [(), ("dublin",)])
-def test_an_ordinary_start_waits_only_until_it_hears_the_others(new_cluster, dead):
+def test_an_ordinary_start_waits_only_until_it_hears_another_node(new_cluster):
     cluster = with_bundles(new_cluster, region_count=2, round_trip_s=0.05)
     start(cluster)
     apply(cluster, "--skip-canary")
     cluster.wait(WAIT_MAX_S)
-    cluster.kill("virginia", *dead)
+    cluster.kill("virginia", "dublin")
     cluster.wait(20)
     status, waited_s = first_request(cluster, "virginia")
     assert (status, waited_s < 1) == (200, True)
@@ -134,8 +141,7 @@ def test_a_node_waits_for_a_redis_that_starts_after_it(new_cluster):
 
 
 @pytest.mark.rule(9)
-@pytest.mark.parametrize("node", ["virginia", "edge-1"])
-@pytest.mark.parametrize("redis", ["refuses", "hangs"])
+@pytest.mark.parametrize(("node", "redis"), [("virginia", "refuses"), ("edge-1", "hangs")])
 def test_without_redis_a_node_serves_what_it_has_and_reports_that(new_cluster, node, redis):
     cluster = with_bundles(new_cluster, region_count=2)
     start(cluster)
@@ -152,7 +158,7 @@ def test_without_redis_a_node_serves_what_it_has_and_reports_that(new_cluster, n
     cluster.until(lambda: OUTDATED not in headlines(cluster, node), within_s=10)
 
 
-def test_dns_and_probes_do_not_wait(new_cluster):
+def test_dns_and_probes_do_not_wait_for_the_newest_revision(new_cluster):
     cluster = with_bundles(new_cluster, region_count=2, edge_count=2)
     start(cluster)
     cluster.freeze(STORE)

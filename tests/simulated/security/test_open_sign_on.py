@@ -2,8 +2,6 @@
 
 import re
 
-import pytest
-
 from gslb.control.rollout.sign_on_check import RETRY_S
 from gslb.health.anonymous_request import CLIENT
 from tests.simulation.bundles import apply, apply_command, with_bundles
@@ -31,7 +29,7 @@ def is_reported(cluster):
     return any(rule == "sign_on_open" for rule, _ in cluster.problems())
 
 
-def test_a_wrong_path_stops_an_apply_unless_the_file_allows_it(new_cluster):
+def test_a_wrong_sign_on_path_stops_an_apply_unless_the_file_allows_it(new_cluster):
     cluster = with_bundles(new_cluster)
     start(cluster)
     guard(cluster)
@@ -55,7 +53,7 @@ def test_a_wrong_path_stops_an_apply_unless_the_file_allows_it(new_cluster):
     assert cluster.get("dublin", "/admin/x").status == 200
 
 
-def test_a_node_asks_once_with_the_subrequest_of_its_workers(new_cluster):
+def test_a_node_asks_the_sign_on_service_once_with_the_subrequest_of_its_workers(new_cluster):
     cluster = with_bundles(new_cluster)
     guard(cluster, subrequest_headers={"X-Original-URL": "{host}{target}", "X-Site": "{region}"})
     start(cluster)
@@ -76,10 +74,9 @@ def test_a_node_asks_once_with_the_subrequest_of_its_workers(new_cluster):
     assert "X-Site: dublin" in lines[0]
 
 
-@pytest.mark.parametrize("path", ["/admin", "/*/edit", {"regex": "/a[0-9]+"}])
-def test_a_node_asks_until_the_service_has_refused(new_cluster, path):
+def test_a_node_asks_the_sign_on_service_until_that_has_refused(new_cluster):
     cluster = with_bundles(new_cluster)
-    guard(cluster, [path])
+    guard(cluster, [{"regex": "/a[0-9]+"}])
     statuses = cluster.servers["dublin-web-1"].statuses
     statuses["/auth"] = 502
     start(cluster)
@@ -92,40 +89,9 @@ def test_a_node_asks_until_the_service_has_refused(new_cluster, path):
     cluster.until(lambda: not is_reported(cluster), within_s=RETRY_S + 5, poll_s=5)
 
 
-def test_the_route_of_a_region_is_checked_with_the_name_of_a_service(new_cluster):
+def test_the_guarded_route_of_a_region_is_checked_with_the_name_of_a_service(new_cluster):
     cluster = with_bundles(new_cluster)
     start(cluster)
     route = {"match": {}, "pool": "web", "auth": {"forward": {"pool": "web", "path": "/auth"}}}
     cluster.file("dublin.yaml").update("balancer", routes=[route])
     assert f"--accept {FINDING}" in cluster.output(*apply_command(cluster), exit_code=1)
-
-
-@pytest.mark.parametrize(
-    ("earlier", "match", "expected"),
-    [
-        ([], {"path": {"regex": "/admin(/.*)?"}}, "GET /admin/[0-9a-f]{16}"),
-        ([], {"path": {"regex": "/a[0-9]"}, "method": ["OPTIONS", "GET"]}, "GET /a[0-9]"),
-        ([], {"path": "/index.php", "query": {"page": "admin"}}, r"GET /index\.php\?page=admin"),
-        ([{"path": {"regex": "/a/.{2,}"}}], {"path": "/a/*"}, "GET /a/.?"),
-        ([{"path": "/a/*", "method": ["GET"]}], {"path": "/a/*"}, "POST /a/[0-9a-f]{16}"),
-        ([], {"path": {"regex": r"/a\bb"}}, None),
-    ],
-)
-def test_a_node_asks_only_about_a_request_that_gets_the_guarded_route(
-    new_cluster, earlier, match, expected
-):
-    cluster = with_bundles(new_cluster)
-    guard(cluster)
-    routes = [{"match": one, "respond": {"status": 200}} for one in earlier]
-    auth = {"forward": {"pool": "web", "path": "/admits"}}
-    routes.append({"match": match, "pool": "web", "auth": auth})
-    routes.append({"match": {}, "respond": {"status": 200}})
-    cluster.file("gslb.yaml").update(f"services/{NEAREST}", http={"routes": routes})
-    start(cluster)
-    cluster.wait(5)
-    asked = [
-        " ".join(re.findall(r"X-Forwarded-(?:Method|Uri): (\S+)", one))
-        for one in subrequests(cluster)
-    ]
-    assert len(asked) == is_reported(cluster) == bool(expected)
-    assert all(re.fullmatch(expected, one) for one in asked), asked

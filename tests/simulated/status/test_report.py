@@ -136,24 +136,15 @@ def assert_accounts_for_losses(cluster, region="dublin"):
     assert told >= 0.8 * len(with_data)
 
 
-def test_an_outage_soon_after_the_traffic_began_is_not_reported_as_available(new_cluster):
-    cluster = new_cluster(edge_count=1, servers_per_region=1)
-    start(cluster, 4, 115, pause_s=(0, 75))
-    wait_until(cluster, 89)
-    cluster.kill("dublin")
-    wait_until(cluster, 125)
-    assert_accounts_for_losses(cluster)
-
-
 def test_an_outage_in_which_the_edge_restarts_is_not_reported_as_available(new_cluster):
     cluster = new_cluster(edge_count=1, servers_per_region=1)
-    start(cluster, 2, 100, ignores_ttl=True, patience_s=2)
-    wait_until(cluster, 45)
+    start(cluster, 2, 70, ignores_ttl=True, patience_s=2)
+    wait_until(cluster, 35)
     with cluster.firewall("dublin"):  # so its node goes on counting
-        cluster.wait(20)
+        cluster.wait(10)
         cluster.kill("edge-1")
         cluster.start("edge-1")
-        wait_until(cluster, 115)
+        wait_until(cluster, 85)
         assert_accounts_for_losses(cluster)
 
 
@@ -166,13 +157,13 @@ def test_an_outage_in_which_the_edge_restarts_is_not_reported_as_available(new_c
 )
 def test_the_requests_that_a_crash_loses_are_not_reported_as_available(new_cluster, nodes, killed):
     cluster = new_cluster(edge_count=1, servers_per_region=1, nodes_per_region=nodes)
-    start(cluster, 4, 70, patience_s=2)
-    wait_until(cluster, 44)
+    start(cluster, 4, 50, patience_s=2)
+    wait_until(cluster, 34)
     with contextlib.ExitStack() as stack:
         for name in killed:
             stack.enter_context(cluster.partition(name))
         cluster.kill(*killed)
-        wait_until(cluster, 85)
+        wait_until(cluster, 65)
         assert_accounts_for_losses(cluster)
 
 
@@ -182,12 +173,12 @@ def test_the_errors_of_a_front_door_are_measured_and_not_estimated_again(new_clu
     cluster.file("gslb.yaml").add("secrets", {"cookie": {"env": "COOKIE_KEY"}})
     for node in cluster.nodes.values():
         node.environment["COOKIE_KEY"] = "0123456789abcdef" * 4
-    start(cluster, 2, 90, front_door="edge-1")
-    wait_until(cluster, 51)
+    start(cluster, 2, 70, front_door="edge-1")
+    wait_until(cluster, 31)
     cluster.kill("dublin", "virginia")
-    wait_until(cluster, 80)
+    wait_until(cluster, 60)
     cluster.start("dublin", "virginia")
-    wait_until(cluster, 105)
+    wait_until(cluster, 85)
 
     report = report_of(cluster)
     errors = sum(one.result != "200" for one in cluster.trace.requests)

@@ -3,11 +3,11 @@
 import math
 import secrets
 import time
+from functools import partial
 
 import dns.message
 import dns.rcode
 import dns.rrset
-import pytest
 
 from gslb.control.failback import witnesses as transport
 from gslb.control.failback.missed_holds import Knowledge
@@ -90,11 +90,13 @@ def test_each_edge_hears_itself_and_what_the_other_has_lost(new_cluster):
         assert age_s(cluster, edge, witnesses(cluster, edge).reached_at) < CALM_S
 
 
-def test_queries_are_rare_unless_a_region_is_lost_and_a_dead_edge_delays_no_other(new_cluster):
+def test_witness_queries_are_rare_unless_a_region_is_lost_and_a_dead_edge_delays_no_other(
+    new_cluster,
+):
     cluster = two_sites(new_cluster, has_redis=True)  # so the region nodes don't ask
     start(cluster)
     cluster.wait(5)
-    assert len(questions_in(cluster, 30)) == 12
+    assert len(questions_in(cluster, 20)) == 8
 
     cluster.freeze("edge-1")
     last = witnesses(cluster).testimonies["edge-1"]
@@ -121,7 +123,7 @@ def test_a_silent_edge_is_asked_in_its_second_zone_until_a_query_comes_from_it(n
     assert age_s(cluster, "edge-2", witnesses(cluster).testimonies["edge-1"].asked_at) < 1.5
 
 
-def test_nothing_is_asked_without_a_manual_failback(new_cluster):
+def test_no_witness_is_asked_without_a_manual_failback(new_cluster):
     cluster = new_cluster(edge_count=2, servers_per_region=1)
     remove_redis(cluster)
     cluster.add_witness()
@@ -158,7 +160,7 @@ def test_an_edge_that_starts_knows_the_holds_after_its_first_round(new_cluster):
     assert dns_regions(cluster) == ["virginia", "virginia"]
 
 
-def test_the_first_round_ends_although_an_edge_is_dead(new_cluster):
+def test_the_first_round_of_witness_queries_ends_although_an_edge_is_dead(new_cluster):
     cluster = two_sites(new_cluster)
     cluster.start(*(name for name in cluster.programs if name != "edge-1"))
     cluster.wait(transport.FIRST_ROUND_S - 0.5)
@@ -189,40 +191,37 @@ def test_a_full_map_and_1000_lost_services_arrive_whole_despite_lost_pages(new_c
     cluster.until(has_arrived, within_s=30)
 
 
-@pytest.mark.parametrize("fault", ["stale", "cut"])
-def test_an_old_or_cut_answer_counts_for_nothing(new_cluster, fault):
+def test_an_old_or_cut_answer_from_a_witness_counts_for_nothing(new_cluster):
     cluster = two_sites(new_cluster)
     start(cluster)
     first = {}
+    faults = {
+        "cut": lambda rrset: rrset[0].replace(strings=rrset[0].strings[:-1]),
+        "old": lambda rrset: first.setdefault(rrset.name.parent(), rrset[0]),
+    }
 
-    def edit(response):
-        [rrset] = response.answer or [None]
-        if rrset is not None:
-            record = rrset[0].replace(strings=rrset[0].strings[:-1])
-            if fault == "stale":
-                record = first.setdefault(rrset.name.parent(), rrset[0])
-            response.answer = [dns.rrset.from_rdata(rrset.name, 30, record)]
+    def edit(falsify, response):
+        answer = response.answer
+        response.answer = [dns.rrset.from_rdata(one.name, 30, falsify(one)) for one in answer]
         return response
 
-    cluster.programs[WITNESS].edit = edit
     pin(cluster, "edge-2", is_urgent=True)
-    cluster.wait(8)
-    assert age_s(cluster, "edge-2", witnesses(cluster).reached_at) > 6
-    assert age_s(cluster, "edge-2", witnesses(cluster).testimonies["edge-1"].asked_at) > 6
+    for fault, falsify in faults.items():
+        cluster.programs[WITNESS].edit = partial(edit, falsify)
+        cluster.wait(5)
+        own = witnesses(cluster)
+        assert age_s(cluster, "edge-2", own.reached_at) > 3, fault
+        assert age_s(cluster, "edge-2", own.testimonies["edge-1"].asked_at) > 3, fault
 
 
-@pytest.mark.parametrize(("signer", "is_accepted"), [("edge-1", True), ("dublin", False)])
-def test_only_the_key_of_the_edge_can_answer_for_it(new_cluster, signer, is_accepted):
+def test_only_the_key_of_an_edge_can_answer_witness_queries_for_it(new_cluster):
     cluster = two_sites(new_cluster)
     private_keys = use_node_keys(cluster)
     start(cluster)
-    keys = Signer("simulated")
-    keys.configure([cluster.key], required=True, node_key=private_keys[signer])
-    answers = AnswerBuilder("edge-1", keys)
+    pin(cluster, "edge-2", is_urgent=True)
     hold = {"kind": "drain", "target": "virginia", "stamp": [1, 0, "edge-1"]}
-    answers.update(frozenset({"virginia"}), [hold], Knowledge.SURE)
 
-    def edit(response):
+    def edit(answers, response):
         name = response.question[0].name
         shared = witness_keys("simulated", [cluster.key])
         if found := read_witness_name(name.to_wire(), [wire_name(ZONE_1)], shared):
@@ -231,13 +230,18 @@ def test_only_the_key_of_the_edge_can_answer_for_it(new_cluster, signer, is_acce
             response.answer = [dns.rrset.from_rdata(name, 0, record)]
         return response
 
-    cluster.programs[WITNESS].edit = edit
-    cluster.wait(CALM_S)
-    assert (heard(cluster) == {"virginia"}) is is_accepted
-    assert bool(components(cluster, "edge-2").overrides.active()) is is_accepted
+    for signer, is_accepted in ("dublin", False), ("edge-1", True):
+        keys = Signer("simulated")
+        keys.configure([cluster.key], required=True, node_key=private_keys[signer])
+        answers = AnswerBuilder("edge-1", keys)
+        answers.update(frozenset({"virginia"}), [hold], Knowledge.SURE)
+        cluster.programs[WITNESS].edit = partial(edit, answers)
+        assert any(ZONE_1 in name for name in questions_in(cluster, 3))
+        assert (heard(cluster) == {"virginia"}) is is_accepted, signer
+        assert bool(components(cluster, "edge-2").overrides.active()) is is_accepted, signer
 
 
-def test_answers_have_one_size_and_strangers_get_none(new_cluster):
+def test_witness_answers_have_one_size_and_strangers_get_none(new_cluster):
     cluster = two_sites(new_cluster)
     start(cluster)
     texts = []
@@ -258,7 +262,7 @@ def test_answers_have_one_size_and_strangers_get_none(new_cluster):
     assert (response.rcode(), response.answer) == (dns.rcode.NOERROR, [])
 
 
-def test_repeated_queries_are_limited_and_crowd_out_no_new_one(new_cluster):
+def test_repeated_witness_queries_are_limited_and_crowd_out_no_new_one(new_cluster):
     cluster = two_sites(new_cluster)
     start(cluster)
     pin(cluster, "edge-2", is_urgent=True)
@@ -278,8 +282,7 @@ def test_a_dead_witness_is_one_ticket_until_it_is_back(new_cluster):
     cluster = two_sites(new_cluster, has_redis=True)
     start(cluster)
     cluster.kill(WITNESS)
-    cluster.wait(REPORTED_S)
-    [problem] = witness_problems(cluster, "edge-1")
+    [problem] = cluster.until(lambda: witness_problems(cluster, "edge-1"), REPORTED_S, poll_s=5)
     assert (problem.headline, problem.level) == ("The witness 192.0.2.53 doesn't answer", "ticket")
     cluster.start(WITNESS)
     cluster.until(lambda: not witness_problems(cluster, "edge-1"), CALM_S + 5, poll_s=2)
@@ -296,8 +299,7 @@ def test_an_edge_that_the_witness_cant_reach_is_reported_but_not_a_dead_one(new_
     witness.name_servers = []
     cluster.kill(WITNESS)  # it forgets the referrals
     cluster.start(WITNESS)
-    cluster.wait(REPORTED_S)
-    [problem] = witness_problems(cluster, "edge-2")
+    [problem] = cluster.until(lambda: witness_problems(cluster, "edge-2"), REPORTED_S, poll_s=5)
     assert problem.headline == f"The witness {WITNESS_ADDRESS} can't reach edge-2"
 
 

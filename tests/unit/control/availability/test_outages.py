@@ -131,3 +131,14 @@ def test_one_step_of_traffic_is_no_basis_for_an_estimate():
     outages.begin("a", START_S + 9, START_S + 9, {}, is_new=True)
     [estimate] = outages.estimates({WWW: Steering("a", ttl_s=10)}, START_S + 25)
     assert not estimate.is_complete
+
+
+def test_traffic_that_began_late_in_an_idle_minute_is_no_basis_for_an_estimate():
+    outages = Outages()
+    for region in ("a", "b"):
+        outages.count(region, START_S - 70, START_S - 10, {})
+        outages.count(region, START_S - 10, START_S, {WWW: 20})
+    outages.begin("a", START_S + 9, START_S + 9, {}, is_new=True)
+    outages.count("b", START_S, START_S + 40, {WWW: 160})
+    [estimate] = outages.estimates({WWW: Steering("ab", ttl_s=10)}, START_S + 45)
+    assert not estimate.is_complete
