@@ -99,8 +99,10 @@ def test_no_route_shows_the_secrets_of_checks_and_receivers(cluster):
     assert leaks(cluster) == []
 
 
-@pytest.mark.parametrize("is_start", [False, True], ids=["reload", "start"])
-def test_no_route_shows_a_mistyped_secret(cluster, is_start):
+def test_no_route_shows_a_mistyped_secret_after_a_reload_or_a_start(cluster):
+    def wait_for_refusal():
+        cluster.until(lambda: ("config_refused", "configuration") in cluster.alerts(), 5, poll_s=1)
+
     cluster.start()
     cluster.wait(2)
     cluster.file("gslb.yaml").set(
@@ -112,16 +114,16 @@ def test_no_route_shows_a_mistyped_secret(cluster, is_start):
     assert "gslb.yaml:" in text
     assert CANARY in cluster.api("/reload", method="POST", dry_run="yes")["problems"][0]
 
-    if is_start:
-        cluster.stop("edge-1")
-        cluster.start("edge-1")
-    else:
-        with pytest.raises(client.NodeRefused) as refused:
-            cluster.api("/reload", method="POST")
-        assert CANARY in str(refused.value.body)
-    cluster.until(
-        lambda: ("config_refused", "configuration") in cluster.alerts(), within_s=5, poll_s=1
-    )
+    with pytest.raises(client.NodeRefused) as refused:
+        cluster.api("/reload", method="POST")
+    assert CANARY in str(refused.value.body)
+    wait_for_refusal()
+    assert leaks(cluster) == []
+
+    cluster.stop("edge-1")
+    cluster.start("edge-1")
+    cluster.wait(2)  # until then, the alert may be the saved one
+    wait_for_refusal()
     assert leaks(cluster) == []
 
 
