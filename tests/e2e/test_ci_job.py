@@ -42,7 +42,7 @@ def job(tmp_path):
         yield run
 
 
-def test_it_tells_what_changes_and_fails_after_a_mistake(job, tmp_path):
+def test_the_ci_job_tells_what_changes_and_fails_after_a_mistake(job, tmp_path):
     assert "no client moves" in job()[1]
     file = ConfigFile(tmp_path / "config/gslb.yaml")
     steering = [{"failover": {"order": ["us-east"]}}]

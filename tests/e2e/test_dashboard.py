@@ -234,7 +234,7 @@ async def test_region_can_be_forced_down_and_restored_from_the_dashboard(demo, b
         assert page.browser.errors == []
 
 
-async def test_it_opens_on_one_service_and_answers_an_operators_questions(demo, browser):
+async def test_the_dashboard_opens_on_one_service_and_answers_an_operators_questions(demo, browser):
     async with opened(browser, demo[1]) as page:
         assert await page.value("Service") == "www.example.com"
         await page.shows(r"DNS queries/s\s+[1-9]", 40)

@@ -57,7 +57,7 @@ def wait_until_healthy(demo):
 # Output and store
 
 
-def test_it_prints_the_dashboard_first_and_commands_that_work(demo):
+def test_the_demo_prints_the_dashboard_first_and_commands_that_work(demo):
     lines = demo.output.splitlines()
     assert lines[0] == f"Dashboard: {demo.box.admin}/#token={demo.token}"
     wait_until_healthy(demo)

@@ -127,7 +127,7 @@ def state(url):
     }
 
 
-def test_it_answers_as_its_document_says_whatever_it_is_asked(url):
+def test_the_admin_api_answers_as_its_document_says_whatever_it_is_asked(url):
     """Changes are dry runs."""
     headers = {"Authorization": f"Bearer {TOKEN['GSLB_ADMIN_TOKEN']}"}
     before, asked = state(url), 0

@@ -54,7 +54,7 @@ def test_outside_a_clone_dead_servers_page_without_a_note():
     assert NOTE not in LOG.read_text()
 
 
-def test_there_is_no_note_while_a_server_runs(sandbox):
+def test_the_sample_region_logs_no_note_while_one_of_its_servers_runs(sandbox):
     assert NOTE in missing_servers_note(sandbox.config, "eu-west")
     with socket.create_server(("127.0.0.1", sandbox.ports["9002"])):
         assert missing_servers_note(sandbox.config, "eu-west") is None

@@ -69,7 +69,7 @@ def test_another_accounts_socket_is_believed_only_where_root_has_made_its_folder
 
 
 @pytest.mark.needs("root")
-def test_its_own_user_and_nobody_else_may_connect(listen):
+def test_only_the_user_of_a_node_may_connect_to_its_socket(listen):
     info = socket_info(listen("/tmp", "gslb-edge-"))
     connect = lambda: print(unix_socket.connect(info, 1) is not None)  # noqa: E731 - the call for another account
     assert as_account(NOBODY, NOBODY, connect) == (0, "True\n")

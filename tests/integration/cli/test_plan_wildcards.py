@@ -62,7 +62,7 @@ def test_a_hidden_name_is_a_finding_and_a_note(tmp_path, record, cause):
         "{name: acme, type: NS, data: a.net.}",
     ],
 )
-def test_these_records_hide_nobody(tmp_path, records):
+def test_records_that_hide_no_name_from_a_wildcard_service_get_no_note(tmp_path, records):
     old, new = folder(tmp_path / "old"), folder(tmp_path / "new", records)
     assert json.loads(plan(old, new, "--json"))["findings"] == []
     output = gslb("check", new)

@@ -81,7 +81,7 @@ def test_no_module_assigns_the_request_state_of_another_object():
         "del anything.tried_regions",
     ],
 )
-def test_such_an_assignment_is_recognised(code):
+def test_an_assignment_to_the_request_state_of_another_object_is_recognised(code):
     assert foreign_assignments(code)
 
 
@@ -146,7 +146,7 @@ def test_the_proxys_tests_would_notice_an_illegal_transition(monkeypatch):
     assert (request.phase, illegal) == (STREAMING, {("COLLECTING", "STREAMING")})
 
 
-def test_they_would_notice_a_wait_that_ends_at_a_server(monkeypatch):
+def test_the_proxys_tests_would_notice_a_wait_that_ends_at_a_server(monkeypatch):
     illegal = watch_phases(monkeypatch)
     exchange = HttpExchange(Mock(), b"/", b"")
     exchange.park(0.0)

@@ -20,7 +20,9 @@ def check_of(role):
 
 
 @pytest.mark.needs("namespaces", "unshare", "mount")
-def test_it_finds_credentials_that_only_the_main_process_has_mounted(tmp_path):
+def test_the_check_before_a_reload_finds_credentials_that_only_the_main_process_has_mounted(
+    tmp_path,
+):
     issued = Authority(tmp_path / "keys").issue("*.example.com")
     pair = "{certificate: $CREDENTIALS_DIRECTORY/c.pem, key: $CREDENTIALS_DIRECTORY/k.pem}"
     listen = f'listen: [{{address: "127.0.0.1:8443", tls: {{certificates: [{pair}]}}}}]'

@@ -26,7 +26,7 @@ def retries(budget, results, now=0.0, sources=None):
     return count
 
 
-def test_there_is_no_limit_while_four_of_five_succeed():
+def test_region_retries_have_no_limit_while_four_of_five_succeed():
     assert retries(RegionRetryBudget(), [True, True, True, True, False] * 2000) == 10_000
 
 

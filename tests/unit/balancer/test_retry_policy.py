@@ -125,7 +125,7 @@ def test_the_backoff_doubles_up_to_its_maximum_and_has_full_jitter():
     )
 
 
-def test_there_is_no_pause_after_the_first_lost_connection():
+def test_a_retry_does_not_wait_after_the_first_lost_connection():
     retry = exchange(attempts=9)
     assert retry.delay_s("reset", 1.0) == 0.0
     retry.next_server(pool(9), None, 0.0)

@@ -172,7 +172,7 @@ def test_an_unknown_host_stops_the_recovery_but_the_attackers_last_report_does_n
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fails_at", [0, 1, 3, 5, 7])
-def test_it_continues_after_a_failure(nodes, fails_at):
+def test_the_recovery_from_a_compromised_host_continues_after_a_failure(nodes, fails_at):
     nodes.fails_at = fails_at
     stolen = shared_secrets()
     outputs = [gslb(RECOVER, exit_code=1), gslb(RECOVER, exit_code=1), gslb(RECOVER)]

@@ -22,7 +22,7 @@ async def wait_for_timeout(monkeypatch, turn_s):
     return turns * turn_s, turns
 
 
-async def test_it_expires_on_time_in_a_process_that_keeps_up(monkeypatch):
+async def test_a_time_limit_expires_on_time_in_a_process_that_keeps_up(monkeypatch):
     took_s, _ = await wait_for_timeout(monkeypatch, 0.002)
     assert took_s == pytest.approx(1.0, abs=0.02)
 

@@ -11,7 +11,7 @@ WITH_LISTENER = EAST.replace(
 POOL = "    db:\n      servers: [db1.example.net:3306]\n      single_active: true\n"
 
 
-def test_it_closes_the_connections_of_a_server_that_is_down(tmp_path):
+def test_single_active_closes_the_connections_of_a_server_that_is_down(tmp_path):
     config = loaded(tmp_path, {"east.yaml": WITH_LISTENER + POOL})
     assert compile_plan(config, region="east").balancer.pools["db"].close_on_down
 
@@ -33,7 +33,7 @@ def test_settings_that_would_choose_another_server_are_refused(tmp_path, line):
     assert f"remove {line.partition(':')[0]}" in str(problem)
 
 
-def test_it_is_refused_in_a_pool_that_gets_requests(tmp_path):
+def test_single_active_is_refused_in_a_pool_that_gets_requests(tmp_path):
     routed = WITH_LISTENER.replace("{pool: web}", "{match: {path: /db}, pool: db}, {pool: web}")
     for region in (routed + POOL, EAST + "      single_active: true\n"):
         [problem] = problems(tmp_path, {"east.yaml": region})

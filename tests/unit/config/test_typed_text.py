@@ -167,7 +167,7 @@ def test_the_state_directory_has_no_variables(tmp_path):
     assert error.path == "state.directory"
 
 
-def test_such_characters_may_be_in_comments_in_quotes_and_between_words():
+def test_typographic_characters_may_be_in_comments_in_quotes_and_between_words():
     text = f"a: 10{NBSP}km{NBSP}!  # b:{NBSP}\nc: '{NBSP}“d”'\ne: “f” and “g”\nh: |\n  i{NBSP}\n"
     document = read("f", text.encode())
     assert document.problems == document.tolerated == []

@@ -20,7 +20,7 @@ def reader():
         yield opened
 
 
-def test_it_is_a_city_database_of_both_families_and_at_most_9_mib(reader):
+def test_the_shipped_database_has_cities_of_both_families_in_at_most_9_mib(reader):
     metadata = reader.metadata()
     assert "City" in metadata.database_type
     assert (metadata.ip_version, metadata.record_size) == (6, 24)

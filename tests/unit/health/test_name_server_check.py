@@ -17,7 +17,7 @@ def answer(zone="example.com", *, node=b"edge-1", tcp=False, **header):
 
 
 @pytest.mark.parametrize("tcp", [False, True])
-def test_it_reports_which_node_answers(tcp):
+def test_the_check_of_a_name_server_reports_which_node_answers(tcp):
     check = NameServerCheck("example.com", tcp)
     assert (check.request().udp, check.request().send[0:2] == b"\0\0") == (not tcp, not tcp)
     result = check.evaluate(answer(tcp=tcp))

@@ -279,7 +279,7 @@ def test_what_is_no_override_is_refused_and_counted(change):
     assert overrides.rows() == []
 
 
-def test_there_is_a_limit_and_tombstones_are_forgotten_in_time():
+def test_overrides_have_a_limit_and_tombstones_are_forgotten_in_time():
     overrides = Overrides("a")
     for number in range(OVERRIDES_MAX):
         set_override(overrides, f"r{number}", "drain", now_ms=NOW)

@@ -50,7 +50,7 @@ UNPASSED = replace(TIMEOUT, has_spillover=False, unpassed_s=UNPASSED_MAX_S)
         (replace(ERROR, restarting_s=4.4, is_busy=True), CheckVerdict.BUSY),
     ],
 )
-def test_these_failures_count_only_in_a_strict_pool(evidence, verdict):
+def test_which_failed_checks_count_only_in_a_strict_pool(evidence, verdict):
     assert judge_failure(evidence) is verdict
     strict = replace(evidence, is_strict=True, restart_timeout_s=0)
     assert judge_failure(strict) is CheckVerdict.COUNTS
@@ -75,7 +75,7 @@ def test_the_last_server_of_a_tcp_pool_may_restart():
         replace(REFUSED, is_last=False),
     ],
 )
-def test_these_failures_count(evidence):
+def test_which_failed_checks_count_against_a_server(evidence):
     assert judge_failure(evidence) is CheckVerdict.COUNTS
 
 

@@ -154,7 +154,7 @@ def test_long_outage_does_not_increase_the_rise_count():
     assert clean(tracker, 500.0) == 10
 
 
-def test_one_that_goes_down_again_and_again_needs_longer_and_is_forgiven_in_time():
+def test_a_target_that_goes_down_again_and_again_needs_longer_and_is_forgiven_in_time():
     tracker = Tracker(rise=2, fall=3, initial=UP)
     needed = []
     for cycle in range(40):

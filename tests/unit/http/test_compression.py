@@ -134,7 +134,7 @@ def test_compressor_flushes_after_every_feed(name, parts, level, has_length):
     assert (gzip.decompress(whole) if name == "gzip" else decoder(name)(whole)) == text
 
 
-def test_it_shrinks():
+def test_a_compressed_body_shrinks():
     for name in ("gzip", "zstd"):
         coder = Compression(RULE).coder(name)
         assert len(coder.feed([b"hello world " * 1000]) + coder.finish()) < 200

@@ -12,7 +12,7 @@ from gslb.model.routes import Condition, Redirect, Respond, Route, Split
         (Route(action=Respond(200)), ()),
     ],
 )
-def test_which_pools_answer_for_it(route, pools):
+def test_which_pools_answer_for_a_route(route, pools):
     assert route.pools == pools
 
 

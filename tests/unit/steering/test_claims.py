@@ -44,7 +44,7 @@ def test_the_order_of_preference(readiness, states, expected):
     assert answer(readiness, states) == expected
 
 
-def test_there_is_always_an_answer_and_it_is_inside_the_fence():
+def test_claims_always_leave_an_answer_inside_the_fence():
     fence = Fence(countries={"DE": ("b",)})
     for readiness in product((None, *ClaimReadiness), repeat=2):
         for states in product(State, repeat=2):

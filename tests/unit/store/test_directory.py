@@ -39,7 +39,7 @@ def test_a_second_one_gets_the_process_id_of_the_holder(directory, tmp_path):
     StateDirectory(tmp_path, "edge-2").close()
 
 
-def test_it_is_free_again_when_closed(tmp_path):
+def test_a_state_directory_is_free_again_when_closed(tmp_path):
     StateDirectory(tmp_path, "edge-1").close()
     again = StateDirectory(tmp_path, "edge-1")
     assert again.raise_incarnation() > 0
@@ -59,7 +59,9 @@ time.sleep(60)
 """
 
 
-def test_it_is_held_until_the_last_process_of_the_node_is_gone(tmp_path, monkeypatch):
+def test_a_state_directory_is_held_until_the_last_process_of_the_node_is_gone(
+    tmp_path, monkeypatch
+):
     """A start waits for processes that are about to end, as after a supervisor was killed."""
     monkeypatch.setattr(directory_module, "ENDING_S", 0.2)
     parent = subprocess.Popen(

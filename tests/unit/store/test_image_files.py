@@ -53,7 +53,7 @@ def test_another_users_file_is_not_used(saved):
     assert files.load("key") is None
 
 
-def test_there_are_never_too_many(saved, tmp_path):
+def test_the_number_of_image_files_is_bounded(saved, tmp_path):
     files, _ = saved
     (tmp_path / "cache" / "tables-of-another-kind").touch()
     for number in range(6):

@@ -243,7 +243,7 @@ async def test_the_write_of_a_client_that_does_not_wait_is_delivered(name, how, 
 @pytest.mark.slow
 @pytest.mark.parametrize("how", ["fin", "tls close_notify"])
 @pytest.mark.parametrize("name", ["connecting", "restart", "congestion", "front door"])
-async def test_it_is_not_delivered_much_later(name, how, block, connect):
+async def test_an_abandoned_write_is_not_delivered_much_later(name, how, block, connect):
     way = await block(name)
     (await connect(way.entry, how)).close(HEAD + BODY)
     await until(lambda: holds_write(way.holder))

@@ -243,7 +243,7 @@ async def test_a_body_passes_at_once_if_the_regions_collect_none(cluster):
     assert (await one_response(reader))[2] == b"eu"
 
 
-async def test_it_follows_the_buffer_of_each_route(cluster):
+async def test_the_front_door_follows_the_buffer_of_each_route(cluster):
     live = {"match": {"path": "/live/*", "method": "PUT"}, "pool": "web", "buffer": False}
     await cluster.run(balancer={"routes": [live, {"match": {}, "pool": "web"}]})
     for method in ("POST", "PUT"):

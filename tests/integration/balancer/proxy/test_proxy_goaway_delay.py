@@ -171,7 +171,9 @@ async def test_a_client_that_is_badly_served_gets_goaway_at_once(regions, option
 
 
 @pytest.mark.parametrize("cause", ["another balancer", "no secret"])
-async def test_so_does_one_whose_address_the_other_region_would_not_see(regions, cause):
+async def test_a_client_gets_goaway_at_once_if_the_other_region_would_not_see_its_address(
+    regions, cause
+):
     await regions.begin()
     if cause == "another balancer":
         file = regions.folder / "ap.yaml"

@@ -134,7 +134,7 @@ def test_the_default_port_is_omitted(host, port, tls, expected):
     assert rewriting(tls=tls).host_for(Server("a", host, port)) == expected
 
 
-def test_it_excludes_sni_from_host():
+def test_auto_host_rewrite_excludes_sni_from_host():
     pool = {
         "servers": [{"host": "a.example.net", "port": 443}],
         "tls": {"sni_from_host": True, "server_name": "www.example.com"},

@@ -145,7 +145,9 @@ async def test_an_upload_that_its_server_does_not_read(start, backend, connect):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("sent", "count"), [(GET, 3), (GET + b"\r\n", 3), (POST + b"begins", 1)])
-async def test_it_leaves_the_queue(sent, count, start, backend, connect):
+async def test_the_request_of_a_client_that_has_gone_leaves_the_queue(
+    sent, count, start, backend, connect
+):
     server = await backend(slow_query)
     pool = replace(pool_of([server], max_connections=1), buffer=False, queue=Queue(10, 30.0))
     running = await start(plan_of(pool))

@@ -169,7 +169,7 @@ async def test_a_region_that_has_become_stale_does_not_serve_what_is_handed_back
     assert await become_stale_meanwhile(get, APEX, "gslb_region_failover_total", "proxied") == 503
 
 
-async def test_nor_does_it_stand_in_for_the_region_of_a_session(east):
+async def test_a_region_that_has_become_stale_does_not_stand_in_for_the_region_of_a_session(east):
     get = await east(DRAINING, pool={"sticky": {"by": "cookie"}})
     assert await get(WWW) == f"west shop {WWW}"
     get.region.proxy.swap(World(get.region.plan, Status(generation=1, regions=UP)))

@@ -522,7 +522,7 @@ async def test_running_requests_finish_in_the_draining_region(two, backend):
     assert there.heads == []
 
 
-async def test_it_serves_again_after_the_drain(two):
+async def test_a_region_serves_again_after_its_drain(two):
     here, _, own, _ = await two(DRAINING)
     assert parsed(await talk(here.port, GET)).whole == b"us-east!"
     here.proxy.swap(World(here.plan, Status(regions=BOTH_UP)))

@@ -159,7 +159,9 @@ async def test_a_large_response_is_streamed(two, backend):
     ],
     ids=["error", "redirect", "refusal", "interim", "invalid"],
 )
-async def test_otherwise_it_gets_the_local_error(two, backend, reply):
+async def test_the_client_gets_the_local_error_if_the_other_region_does_no_better(
+    two, backend, reply
+):
     regions = await two(there=await backend(reply=reply))
     raw = await talk(regions.here.port, GET)
     assert raw.startswith(b"HTTP/1.1 500 ")
@@ -167,7 +169,7 @@ async def test_otherwise_it_gets_the_local_error(two, backend, reply):
     assert regions.count("retry_lost") == 1
 
 
-async def test_it_does_not_wait_for_a_region_that_hangs(two, backend):
+async def test_a_local_response_does_not_wait_for_a_region_that_hangs(two, backend):
     """The local server has answered in time, however long its response stays intercepted."""
     regions = await two(there=await backend(hang), timeouts=Timeouts(slow_s=3, first_byte_s=2))
     assert await regions.get() == (500, b"here")
@@ -315,7 +317,9 @@ async def test_client_and_server_may_speak_http2(two, backend, reply, expected):
         "override",
     ],
 )
-async def test_these_requests_are_never_sent_twice(two, options, request_):
+async def test_a_request_that_may_not_be_repeated_is_never_sent_to_a_second_region(
+    two, options, request_
+):
     regions = await two(**options)
     assert await regions.get(request_) == (500, b"here")
     assert not regions.there.heads

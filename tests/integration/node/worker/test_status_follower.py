@@ -45,7 +45,9 @@ def follower(table):
     return StatusFollower(table, PID, pools, Status(servers=B_DOWN), HANDOVER_AT)
 
 
-def test_it_follows_servers_leaders_and_pauses_for_as_long_as_control_writes(table, follower):
+def test_an_old_worker_follows_servers_leaders_and_pauses_for_as_long_as_control_writes(
+    table, follower
+):
     control = status_mailbox(table)
     control.write(MESSAGE | {"of_a_later_version": 1}, 101)
     status = follower.poll(101)
@@ -94,7 +96,7 @@ def test_a_half_written_status_is_ignored(table, follower):
     assert follower.poll(101) is None
 
 
-def test_it_reports_its_part_in_a_pause(table, follower):
+def test_an_old_worker_reports_its_part_in_a_pause(table, follower):
     status_mailbox(table).write(MESSAGE, 101)
     counts = PauseCounts(in_flight=2)
     follower.record(PauseProgress("www", "1", counts))
@@ -102,7 +104,7 @@ def test_it_reports_its_part_in_a_pause(table, follower):
     assert report_mailbox(table, 0).read() == OldWorkerReport(PID, {"1": counts})
 
 
-def test_it_learns_that_clients_must_leave_its_region(table, follower):
+def test_an_old_worker_learns_that_clients_must_leave_its_region(table, follower):
     drain = {"regions": {"west": "up"}, "draining": True, "session_share": 0}
     status_mailbox(table).write(MESSAGE | drain | {"held": {"www": ["east"]}}, 101)
     status = follower.poll(101)
@@ -110,7 +112,7 @@ def test_it_learns_that_clients_must_leave_its_region(table, follower):
     assert status.regions["west"].state is State.UP
 
 
-def test_it_follows_which_servers_fail_open_and_keep_their_connections(table, follower):
+def test_an_old_worker_follows_which_servers_fail_open_and_keep_their_connections(table, follower):
     control = status_mailbox(table)
     control.write(MESSAGE | {"fail_open": {"db/a": True}, "keep_open": {"db/b": True}}, 101)
     assert follower.poll(101).server_flags == {

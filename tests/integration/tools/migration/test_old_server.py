@@ -27,7 +27,7 @@ def ask(port, count=1, report=lambda _: None):
     return asyncio.run(old.answers(ZONE, [(WWW, "")] * count))
 
 
-def test_it_gets_no_more_queries_than_promised(monkeypatch):
+def test_the_old_name_server_gets_no_more_queries_than_promised(monkeypatch):
     monkeypatch.setattr(old_server, "PROGRESS_S", 0.0)
     sent = []
     with DnsServer() as server:

@@ -23,7 +23,7 @@ def half_open(rule=RULE) -> tuple[Breaker, float]:
     return breaker, rule.open_for_s
 
 
-def test_it_opens_by_its_rule_with_a_reason():
+def test_a_breaker_opens_by_its_rule_with_a_reason():
     breaker = opened()
     assert breaker.reason == "2 failures in a row; retry after 30s"
 

@@ -73,7 +73,7 @@ def test_an_open_route_serves_its_own_requests(target):
         "/hooks/a",
     ],
 )
-def test_it_does_not_lead_around_the_login_of_the_rest(target):
+def test_an_open_route_does_not_lead_around_the_login_of_other_paths(target):
     assert logins(target) == [SIGN_ON]
 
 

@@ -159,7 +159,7 @@ def test_the_valid_one_of_several_cookies_counts():
     )
 
 
-def test_it_lasts_its_ttl_and_is_renewed_in_its_second_half():
+def test_a_session_lasts_its_ttl_and_is_renewed_in_its_second_half():
     sticky = Sticky(ttl_s=100.0)
     head = b"GET / HTTP/1.1\r\nCookie: gslb=" + seal(NEW, SECRET, "web") + b"\r\n\r\n"
     incoming = Request(b"GET", "a", b"/", head, b"")

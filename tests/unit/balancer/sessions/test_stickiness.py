@@ -79,13 +79,13 @@ def test_a_broken_cookie_is_none(value):
 
 
 @pytest.mark.parametrize("state", [State.UP, State.UNKNOWN, State.DRAINING])
-def test_it_stays_unless_its_server_is_down(state):
+def test_a_session_stays_unless_its_server_is_down(state):
     stickiness = sticking()
     match = stickiness.find(with_cookie(stickiness, begun(stickiness)), state_of(a=state), NOW + 10)
     assert (match.server, match.session, match.sets_cookie) == (A, None, False)
 
 
-def test_it_stays_on_a_server_that_drains_by_weight_zero():
+def test_a_session_stays_on_a_server_that_drains_by_weight_zero():
     stickiness = sticking()
     servers = (replace(A, weight=0), B)
     assert (
@@ -94,7 +94,7 @@ def test_it_stays_on_a_server_that_drains_by_weight_zero():
     )
 
 
-def test_its_lost_server_moves_it_once_and_every_node_agrees():
+def test_a_session_whose_server_is_lost_moves_once_and_every_node_agrees():
     nodes = [sticking() for _ in range(3)]
     moved = [
         stickiness.find(with_cookie(stickiness, begun(stickiness)), state_of(a=State.DOWN), NOW + 5)
@@ -264,7 +264,7 @@ def test_a_session_by_key_is_here_if_the_table_or_our_cookie_has_it():
     assert tables[1].locate_session(both, state, NOW) == RemoteSession()
 
 
-def test_it_ends_after_its_ttl_and_is_renewed_before():
+def test_a_session_ends_after_its_ttl_and_is_renewed_before():
     stickiness = sticking(ttl_s=100.0)
     assert (
         stickiness.find(with_cookie(stickiness, begun(stickiness)), state_of(), NOW + 101) is NONE

@@ -59,7 +59,7 @@ def test_the_number_of_addresses_is_bounded():
     assert len(renewed(GOOD, {"A": many, "AAAA": NOTHING}, 0.0).ipv4) == ADDRESSES_MAX
 
 
-def test_it_survives_a_restart():
+def test_the_addresses_of_a_host_name_survive_a_restart():
     resolved = restored(json.loads(json.dumps(asdict(GOOD))))
     assert (resolved.ipv4, resolved.ttl_s, resolved.at) == (GOOD.ipv4, 30, 1000.0)
     for broken in ({}, {**asdict(GOOD), "ttl_s": "soon"}, {**asdict(GOOD), "ipv4": 7}):

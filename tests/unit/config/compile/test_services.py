@@ -203,7 +203,7 @@ def test_a_wildcard_is_the_service_of_the_names_below_it(tmp_path):
         ("{type: tcp}", False),
     ],
 )
-def test_its_check_names_a_host(tmp_path, check, problem):
+def test_the_check_of_a_wildcard_service_must_name_a_host(tmp_path, check, problem):
     text = CLUSTER.replace("log:", f"{APPS}    check: {check}\nlog:")
     errors = problems(tmp_path, {"gslb.yaml": text})
     assert [error.message for error in errors] == [

@@ -264,7 +264,7 @@ def test_servers_that_tell_hosts_apart_close_the_way_by_another_host(guard, pool
         (site(GUARD, STRIPPING), None, {}),
     ],
 )
-def test_such_servers_go_by_the_host_that_they_get(www, api, west):
+def test_servers_that_tell_hosts_apart_go_by_the_host_that_they_get(www, api, west):
     assert len(errors_of(files(www, api, west=INGRESS | west))) == 1
 
 

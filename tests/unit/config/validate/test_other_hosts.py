@@ -51,7 +51,7 @@ def test_a_host_that_fails_over_needs_its_route_in_the_other_regions(tmp_path, m
     assert "example.org share a route with www.example.com, but not in east" in note
 
 
-def test_so_do_the_hosts_of_a_region_without_routes(tmp_path):
+def test_the_hosts_of_a_region_without_routes_need_their_route_in_the_other_regions(tmp_path):
     [note] = notes_with("share a route", tmp_path, east=ONLY_SERVICES)
     assert note.startswith("west: requests for unlisted hosts share a route with www.example.com")
 

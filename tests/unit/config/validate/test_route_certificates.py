@@ -44,7 +44,7 @@ def with_service(name, regions="east"):
     ],
     ids=["name", "wildcard", "too deep for the wildcard"],
 )
-def test_such_a_host_gets_a_note_and_is_not_ordered(tmp_path, host, cluster):
+def test_a_host_that_only_a_route_names_gets_a_note_and_no_certificate(tmp_path, host, cluster):
     config = loaded(tmp_path, files(f"host: '{host}'", cluster), KEY=KEY)
     [note] = certificate_notes(config)
     assert note.startswith(f"east: there is no automatic certificate for {host},")

@@ -55,7 +55,7 @@ def folder(tmp_path):
         "by_location: {countries: {DE: [{geo: {subdivisions: {CODE: [west]}}}]}}",
     ],
 )
-def test_it_stops_a_check_but_no_node(folder, rules):
+def test_an_unknown_subdivision_stops_a_check_but_no_node(folder, rules):
     assert not config_of(folder, "DE-BE", rules).tolerated
     (problem,) = config_of(folder, "DE-BY", rules).tolerated
     assert "DE-BY" in problem.message and "DE-BE" in problem.remedy

@@ -53,7 +53,7 @@ def run(alerts, holds, start=0.0):
     return found
 
 
-def test_it_fires_after_its_time_and_is_resolved_after_its_time():
+def test_an_alert_fires_after_its_time_and_is_resolved_after_its_time():
     assert run(Alerts("c"), [1] * 10 + [0] * 20) == [(5, "firing"), (20, "resolved")]
 
 

@@ -31,7 +31,7 @@ def test_a_certificate_is_judged_by_its_own_lifetime(lifetime_days, left_days, d
     assert [problem.level for problem in expiring_certificates([use], days)] == levels
 
 
-def test_it_is_a_ticket_until_it_has_expired():
+def test_an_expiring_certificate_is_a_ticket_until_it_has_expired():
     uses = [CertificateUse(f"web-{number}", 2 * DAY_S, YEAR_S, "soon") for number in range(6)]
     uses += [
         CertificateUse("api", -DAY_S, YEAR_S, "expired"),

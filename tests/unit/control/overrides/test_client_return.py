@@ -83,7 +83,7 @@ def test_a_region_that_flaps_ends_nothing_until_it_stays_up():
     assert seconds_of_ending(*(DOWN, UP) * 10) == two_minutes_from(105)
 
 
-def test_it_stops_when_the_region_is_lost_again():
+def test_ending_connections_stops_when_the_returning_region_is_lost_again():
     assert seconds_of_ending(DOWN, UP, DOWN, step_s=20) == list(range(30, 40))
 
 

@@ -33,7 +33,7 @@ def test_a_manual_failback_does_not_begin_with_the_recovery():
     assert drains("ap") == {"www@ap": 6000}
 
 
-def test_it_replaces_an_earlier_delay_and_never_a_wait_or_the_override_of_an_operator():
+def test_a_delayed_failback_replaces_an_earlier_delay_and_never_a_wait_or_the_override_of_an_operator():
     assert "eu" in drains("eu", "delayed_failback")
     assert drains("eu", "hold") == drains("eu", "drain") == drains("www@eu", "drain") == {}
 

@@ -40,6 +40,6 @@ def test_an_override_that_takes_over_a_hold_keeps_its_order_and_brings_no_sessio
 
 
 @pytest.mark.parametrize("action", ["drain", "down"])
-def test_such_an_override_must_not_expire(action):
+def test_an_override_that_takes_over_a_hold_must_not_expire(action):
     with pytest.raises(ChangeRefused, match="must not expire"):
         apply_request(with_holds("eu"), override_request("eu", action, duration=60), 5)

@@ -50,7 +50,7 @@ def test_each_guard_has_its_verdict_and_its_line(explain):
         ("/admin/public/a", ("service", "deny", "passes", "")),
     ],
 )
-def test_it_says_why_a_guard_applies(explain, path, guard):
+def test_explain_says_why_a_guard_applies(explain, path, guard):
     assert guards(explain(WWW + path, "192.0.2.7"))[-1] == guard
 
 

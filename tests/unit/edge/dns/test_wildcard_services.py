@@ -112,7 +112,7 @@ owners = names.filter(lambda name: "*" not in name.removeprefix("*."))
 
 
 @given(st.sets(owners, max_size=4), owners, st.lists(names, min_size=1, max_size=8))
-def test_it_covers_the_names_that_a_record_would_cover(others, star, queried_names):
+def test_a_wildcard_service_covers_the_names_that_a_record_would_cover(others, star, queried_names):
     """Whatever the zone: the oracle is a zone with an address record in the place of the service."""
     star = f"*.{star.removeprefix('*.')}" if star != "*" else star
     records = tuple(Record(f"{owner}.example.com", "TXT", 300, "own") for owner in others - {star})

@@ -27,7 +27,7 @@ def scopes_and_addresses(tools, made, subnets):
 @pytest.mark.rule(11)
 @pytest.mark.parametrize("first", SUBNETS)
 @pytest.mark.parametrize("tables", [True, False])
-def test_it_has_the_scope_0_and_leaves_no_trace_in_the_caches(tools, first, tables):
+def test_the_empty_answer_has_the_scope_0_and_leaves_no_trace_in_the_caches(tools, first, tables):
     made = tools.make(tables=tables)
     before = list(scopes_and_addresses(tools, made, SUBNETS))
     assert before[:2] == [(8, *tools.EU.ipv6), (8, *tools.US.ipv6)]
@@ -58,7 +58,7 @@ def test_a_family_that_no_host_name_has_keeps_the_negative_ttl_of_the_zone(tools
 @pytest.mark.parametrize(
     ("name", "owner"), [("www", "www"), ("link", "www"), ("@", ""), ("x.apps", "*.apps")]
 )
-def test_its_proof_needs_no_signer_and_denies_only_that_type_for_a_short_time(
+def test_the_proof_of_a_withheld_family_needs_no_signer_and_denies_only_that_type_for_a_short_time(
     tmp_path, name, owner
 ):
     records = ["link CNAME www", "@ ALIAS www", 'www TXT "text"']

@@ -94,7 +94,7 @@ def test_an_incident_that_has_just_begun_is_part_of_the_level():
     assert delivered.highest_levels(19)["www"].share == 1.0
 
 
-def test_it_keeps_only_recent_samples_about_the_whole_node():
+def test_only_recent_samples_about_the_whole_node_are_kept():
     delivered = DeliveredVotes()
     delivered.add([sample("www", votes(5)), sample("api", votes(5), Served.MOVED)], 0.0)
     assert delivered.highest_levels(0.0).keys() == {"www"}

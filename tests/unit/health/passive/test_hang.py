@@ -108,7 +108,7 @@ def test_a_request_does_not_fail_again_when_it_times_out(pool):
     ],
     ids=["a minority", "a minority in a busy pool", "one client", "long polls"],
 )
-def test_these_overdue_requests_are_only_slow(pool, requests):
+def test_which_overdue_requests_are_slow_and_not_failed(pool, requests):
     assert pool.run(5, **requests) == 0
 
 

@@ -59,11 +59,11 @@ def test_three_checks_must_time_out_in_a_row():
     [((), [1, 2, 3, 4] * 100), ([20, 21], [*MANY] * 100), (MANY, [*MANY] * 4), ((), ())],
     ids=["four networks", "others are served", "long polls", "idle"],
 )
-def test_these_clients_cause_no_shedding(answered, gave_up):
+def test_which_clients_cause_no_load_shedding(answered, gave_up):
     assert not Timeline().play(30, answered=answered, gave_up=gave_up).is_overloaded
 
 
-def test_it_returns_after_two_good_checks_in_a_row():
+def test_an_overloaded_server_returns_after_two_good_checks_in_a_row():
     server = overloaded().play(1, times_out=False).play(1)
     assert server.play(1, times_out=False).is_overloaded
     assert not server.play(1, times_out=False).is_overloaded

@@ -131,11 +131,11 @@ class Offices:
         return self.finding.clients if isinstance(self.finding, SmallOutage) else None
 
 
-def test_it_is_an_outage_if_all_clients_fail_but_scanners_have_no_part_in_it():
+def test_the_failure_of_all_clients_is_an_outage_in_which_scanners_have_no_part():
     assert Offices(1, 2, 3).run(OUTAGE_S, failing=(1, 2, 3, 98, 99)) == {1, 2, 3}
 
 
-def test_it_is_no_outage_while_another_client_is_served():
+def test_failures_are_no_outage_while_another_client_is_served():
     assert Offices(1, 2, 3).run(100, failing=(1, 2), served=(3,)) is None
 
 

@@ -92,7 +92,7 @@ def test_a_url_stalls_at_one_server_of_two_for_as_long_as_that_hangs():
     ],
     ids=["strangers", "few of all", "it stalls everywhere", "no peer completes"],
 )
-def test_these_stalls_are_not_those_of_a_hung_server(after):
+def test_which_stalls_do_not_show_a_hung_server(after):
     assert not play(*BALANCED, (70, after)).stalled
 
 
@@ -123,7 +123,7 @@ def test_a_rolling_deployment_that_ends_all_subscriptions_gives_them_no_past():
     assert not play((30, ending), (90, {USERS: STALL})).stalled
 
 
-def test_neither_does_one_if_they_have_heartbeats_and_only_seem_stalled_when_they_are_left():
+def test_subscriptions_with_heartbeats_that_seem_stalled_when_they_are_left_get_no_past():
     leaving = [(30, {(network,): STALL}) for network in range(60)]
     assert not play(*leaving, (30, {USERS: COMPLETE}), (90, {USERS: STALL})).stalled
 

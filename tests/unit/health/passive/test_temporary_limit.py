@@ -46,7 +46,7 @@ def test_a_server_whose_checks_end_in_time_has_no_limit(check):
 
 
 @pytest.mark.parametrize("long_polls", [0, 5000])
-def test_it_may_keep_what_it_held_and_get_30_s_of_its_best_rate(long_polls):
+def test_a_limited_server_may_keep_what_it_held_and_get_30_s_of_its_best_rate(long_polls):
     server = busy(long_polls)
     passed_at = server.now
     assert server.overload(2, per_s=1).limiter.limit == (long_polls + 150, passed_at)
@@ -91,7 +91,7 @@ def test_a_server_that_answers_nothing_for_a_minute_loses_its_limit():
     assert server.overload(30, per_s=0).limit is None
 
 
-def test_there_is_no_limit_before_a_check_has_shown_what_is_usual():
+def test_a_server_gets_no_limit_before_a_check_has_shown_what_is_usual():
     assert Timeline().overload(60).limit is None
 
 

@@ -198,7 +198,7 @@ def test_a_folder(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "content", [b"", b"hello", bytes(100_000), b"\xab\xcd\xefMaxMind.com", b"\x1f\x8b" * 500]
 )
-def test_not_a_database(tmp_path: Path, content: bytes) -> None:
+def test_a_file_that_is_no_geoip_database_is_refused(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "broken.mmdb"
     path.write_bytes(content)
     refused(path)

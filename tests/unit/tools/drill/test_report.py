@@ -156,7 +156,7 @@ def test_whatever_was_seen_the_figures_are_of_the_fault_alone(kind, answers, req
     )
 
 
-def test_it_says_why_requests_failed_and_what_was_served_before():
+def test_the_report_of_a_drill_says_why_requests_failed_and_what_was_served_before():
     requests = [
         DrillRequest(
             step / 10,

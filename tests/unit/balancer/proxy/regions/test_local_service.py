@@ -41,6 +41,6 @@ def test_a_pool_fails_open_for_the_clients_without_another_region(plan, near, fa
 
 
 @pytest.mark.parametrize("is_check", [False, True])
-def test_it_fails_open_after_another_region_has_failed_but_not_for_a_check(plan, is_check):
+def test_a_pool_fails_open_after_another_region_has_failed_but_not_for_a_check(plan, is_check):
     request = request_for(WWW, is_check=is_check)
     assert is_last_resort(request, ANYONE, known(plan), has_failed_elsewhere=True) != is_check

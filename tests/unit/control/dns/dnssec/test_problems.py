@@ -16,7 +16,9 @@ from gslb.control.dns.dnssec.validity import DAY_S
         (None, True, "page", "SERVFAIL"),
     ],
 )
-def test_it_pages_if_clients_are_or_will_soon_be_affected(left_s, has_changes, level, text):
+def test_a_failing_signer_pages_if_clients_are_or_will_soon_be_affected(
+    left_s, has_changes, level, text
+):
     problem = signing_problem("example.com", "crashed", left_s, has_unsigned_changes=has_changes)
     assert problem.level == level
     assert text in problem.text

@@ -17,7 +17,9 @@ from gslb.control.health.problems.load_reports import MissingReports
         pytest.param(7, 50, 190.0, True, id="expired"),
     ],
 )
-def test_it_takes_requests_without_a_valid_report(reports, served, now, is_missing):
+def test_load_reports_are_missing_only_after_requests_without_a_valid_one(
+    reports, served, now, is_missing
+):
     detector = MissingReports("eu-west", "web")
     assert not any(detector.find(reports, 1000, 0.0))
     assert any(detector.find(reports, 1000 + served, now)) == is_missing

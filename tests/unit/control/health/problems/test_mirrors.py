@@ -39,7 +39,7 @@ def test_our_own_regions_and_mass_failures_still_page():
 
 
 @pytest.mark.parametrize(("region", "pages"), [("plain", False), ("a", True)])
-def test_the_same_holds_for_the_check_of_a_service(region, pages):
+def test_the_failed_check_of_a_service_does_not_page_for_a_mirror(region, pages):
     status = Status(
         regions=UP, services={service_key(SERVICE.name, region): RegionStatus(State.DOWN)}
     )

@@ -61,7 +61,7 @@ def test_the_remedy_for_a_pool_with_a_limit(limit, timing_out, remedy):
     assert calm(limit).play(2, 20, 10, active=6, timing_out=timing_out).text.endswith(f"; {remedy}")
 
 
-def test_there_is_no_number_without_the_response_time_or_the_throughput():
+def test_the_remedy_for_overload_has_no_number_without_the_response_time_or_the_throughput():
     for pool in (
         Timeline().play(2, 20, 10, timing_out=BOTH),
         calm().play(1, 90, 2, overloaded=BOTH),

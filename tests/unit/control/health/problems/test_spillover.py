@@ -30,7 +30,7 @@ def test_a_pool_is_reported_once_with_its_worst_service():
         (0.4, SpilloverCause.CAPACITY, None),
     ],
 )
-def test_it_pages_if_a_fault_has_driven_most_clients_away(share, cause, level):
+def test_spillover_pages_if_a_fault_has_driven_most_clients_away(share, cause, level):
     assert [problem.level for problem in moving_pools("eu", [row("www", share, cause)])] == [level]
 
 

@@ -45,7 +45,7 @@ def test_workers_and_operators_learn_the_limit():
 
 
 @pytest.mark.parametrize("case", WITHOUT_LIMIT)
-def test_these_servers_get_no_limit(case):
+def test_which_servers_get_no_temporary_limit_although_their_checks_time_out(case):
     assert limit_of(timing_out(WITHOUT_LIMIT[case])) is None
 
 

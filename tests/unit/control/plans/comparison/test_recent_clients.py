@@ -31,7 +31,7 @@ def test_networks_are_forgotten_after_a_day_and_the_longest_unseen_make_room():
     assert [row for row in saved if row[0] == "www"] == [["www", ENOUGH - 1, 1000]]
 
 
-def test_they_survive_a_restart():
+def test_the_networks_of_recent_clients_survive_a_restart():
     clients = RecentClients()
     clients.add({"www": range(ENOUGH)}, 1000)
     again = RecentClients()

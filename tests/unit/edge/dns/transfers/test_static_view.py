@@ -57,7 +57,9 @@ def ends(rrsets, kind=A):
         ((Failover(("us",)), Limit(2)), [1, 2]),
     ],
 )
-def test_it_has_the_regions_that_have_clients_while_all_are_up(chain, expected):
+def test_the_view_for_secondaries_has_the_regions_that_have_clients_while_all_are_up(
+    chain, expected
+):
     rrsets = view(chain=chain)
     assert ends(rrsets) == expected
     assert rrsets[A].ttl_s == 30
@@ -127,7 +129,9 @@ def test_a_dynamic_record_beside_a_cname_is_left_out():
     ("order", "down", "ipv4", "ipv6"),
     [((US, EU), "", [2], []), ((US, EU), "us", [1], [1]), ((EU, US), "eu", [2], [])],
 )
-def test_it_has_only_the_families_of_the_region_that_serves(order, down, ipv4, ipv6):
+def test_the_view_for_secondaries_has_only_the_families_of_the_region_that_serves(
+    order, down, ipv4, ipv6
+):
     service = with_standbys(Service("www.example.com", order, (Failover(),)), apart=False)
     rrsets = static_sets(OWNER, {}, service, Status(regions={down: RegionStatus(State.DOWN)}))
     assert (ends(rrsets), ends(rrsets, AAAA)) == (ipv4, ipv6)

@@ -28,7 +28,7 @@ DATA = {
 }
 
 
-def test_it_reads_what_dnspython_writes(client):
+def test_an_update_that_dnspython_writes_is_read(client):
     update = client.message()
     update.present("www", "TXT")
     update.add("Mail", 60, "MX", "10 mail.example.com.")  # a name that may be compressed

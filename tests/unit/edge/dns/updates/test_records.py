@@ -85,7 +85,7 @@ def test_a_replay_is_known_on_every_node():
     assert not second.is_replay(ZONE, [Change(OWNER, 16, b"\3one", 60)], 8)
 
 
-def test_there_is_a_limit_and_nothing_is_half_done():
+def test_an_update_past_the_limit_of_records_changes_nothing():
     records = DynamicRecords("a")
     for change in challenges(RECORDS_MAX - 1):
         assert records.change(ZONE, [change], lifetime_ms=HOUR_MS, signed_s=1, now_ms=1000)
