@@ -59,8 +59,8 @@ def test_a_lost_region_is_told_once_and_once_that_it_is_back(cluster, manager):
         "without a store, its own node sends, too",
     )
     lost = "region_down", "eu-west"
-    until(lambda: lost in manager.alerts(), 10, "Alertmanager shows it")
-    assert "region eu-west is down" in manager.alerts()[lost]["annotations"]["summary"]
+    alert = until(lambda: manager.alerts()[lost], 10, "Alertmanager shows it")
+    assert "region eu-west is down" in alert["annotations"]["summary"]
     shown = box.gslb("alerts", "--node", box.admin)
     assert shown.returncode == 1
     assert "region eu-west is down" in " ".join(shown.stdout.split())

@@ -66,8 +66,8 @@ def test_an_edge_replaces_a_worker_restarts_and_stops(small, output):
     small.file("gslb.yaml").set("edge/workers", 1)
 
     def new_worker(old=None):
-        until(lambda: workers(small, "edge-1")[1] != old, 40, "a new worker")
-        return workers(small, "edge-1")[1]
+        [pid] = until(lambda: {workers(small, "edge-1")[1]} - {old}, 40, "a new worker")
+        return pid
 
     with edge_with(small, output) as edge:
         first = new_worker()

@@ -36,8 +36,8 @@ def test_a_disk_that_is_nearly_full_is_an_alert_until_there_is_room(tmp_path):
             assert texts() == []
             filler = folder / "filler"
             filler.write_bytes(bytes(29 << 20))
-            until(lambda: len(texts()) == 1, 30, "it fires")
-            assert f"of the disk of {folder} left: " in texts()[0]
+            [text] = until(texts, 30, "it fires")
+            assert f"of the disk of {folder} left: " in text
             filler.unlink()
             until(lambda: texts() == [], 30, "there is room")
     finally:

@@ -76,8 +76,12 @@ def test_the_status_names_the_setting_if_a_stream_is_refused(sandbox):
         server.silent.set()
         for _ in range(MOST + WORKERS):
             stack.enter_context(socket.create_connection(address)).sendall(request)
-        until(lambda: "`stream_slots`" in str(sandbox.status("eu-west")), 20, "the problem")
-        assert "whole_pool" in str(sandbox.status("eu-west"))
+        status = until(
+            lambda: "`stream_slots`" in (text := str(sandbox.status("eu-west"))) and text,
+            20,
+            "the problem",
+        )
+        assert "whole_pool" in status
         server.silent.clear()
 
 

@@ -34,8 +34,7 @@ def test_why_a_region_is_down_is_said_everywhere_and_a_private_authority_can_be_
         )
         cluster.start("edge-1")
         until(lambda: region()["state"] == "down", 20, "eu-west is down")
-        until(alerts, 20, "an alert")
-        [alert] = alerts()
+        [alert] = until(alerts, 20, "an alert")
         [logged] = log_lines(cluster, "edge-1", "control region eu-west is down")
         for text in (region()["reason"], logged, alert["text"]):
             assert (

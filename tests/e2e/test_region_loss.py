@@ -9,7 +9,7 @@ import pytest
 
 from gslb.health.regions.probe_options import ACCEPTED_TIMEOUT_S
 from tests.support.clusters.sample_edits import one_worker
-from tests.support.clusters.sandbox import Sandbox, running, until
+from tests.support.clusters.sandbox import Sandbox, running, seconds_until, until
 from tests.support.services.redis_server import RedisServer
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("redis-server")]
@@ -48,7 +48,9 @@ def test_a_lost_region_leaves_the_answers_in_time(started, loss):
         cluster.kill("eu-west-backends")
     limit_s = LOST_S + (ACCEPTED_TIMEOUT_S if loss == "frozen" else 0.0)
     try:
-        took_s = until(lambda: "eu-west" not in destinations(box), limit_s, "clients leave eu-west")
+        took_s = seconds_until(
+            lambda: "eu-west" not in destinations(box), limit_s, "clients leave eu-west"
+        )
         print(f"{loss}: clients have left after {took_s:.1f} s")
         # from Berlin Virginia is nearer than Mumbai; a client nobody can place gets the next in declared order
         assert (box.region_of(), box.front_region()) == ("us-east", "us-east")

@@ -9,7 +9,7 @@ import pytest
 
 from gslb.balancer.primary_wait import RESTART_TIMEOUT_S
 from gslb.tools.demo.clients import get, query_dns
-from tests.support.clusters.sandbox import free_port, running, until
+from tests.support.clusters.sandbox import free_port, running, seconds_until, until
 from tests.support.tls.certificates import Authority
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -78,13 +78,17 @@ def test_the_name_of_a_dead_region_leads_to_the_next_one(small, authority, port)
         until(lambda: set(states().values()) == {"up"}, 20, "both regions are up")
         for name, address in REGIONS.items():
             assert address_of(name) == [address]
-            until(lambda name=name: page(name).status == 200, 10, "its servers are up")
-            assert page(name).json()["region"] == name
+            served = until(
+                lambda name=name: (reply := page(name)).status == 200 and reply,
+                10,
+                "its servers are up",
+            )
+            assert served.json()["region"] == name
         where = get(f"{small.front}/page", host="www.example.com").headers["location"]
         assert where == f"https://eu-west.example.com:{port}/page"
 
         cluster.kill("eu-west")
-        took = until(
+        took = seconds_until(
             lambda: address_of("eu-west") == ["127.0.0.3"], LOST_S, "the name leads to us-east"
         )
         print(f"the name led to the next region after {took:.1f} s")

@@ -134,18 +134,18 @@ def test_restarts_under_load_lose_no_request_and_no_download_and_leave_no_descri
 ):
     (box, pid, port), (server, answer) = region, download
     pids, descriptors = set(), []
+
+    def the_only_old_worker():
+        old_workers = box.status("eu-west")["old_workers"]
+        return [one["connections"] for one in old_workers] == [1] and old_workers[0]
+
     # the second restart leaves the download its time, too
     for connection in ("keep-alive", "close"):
         pids.update(workers(box, "eu-west").values())
         restart_under_load(box, port, connection)
         assert alive(pid)  # the same process: who supervises it sees nothing
         until(lambda: sum(map(alive, pids)) == 1, 20, "the end of the workers without a request")
-        until(
-            lambda: [one["connections"] for one in box.status("eu-west")["old_workers"]] == [1],
-            10,
-            "the status",
-        )
-        (old,) = box.status("eu-west")["old_workers"]
+        old = until(the_only_old_worker, 10, "the status")
         assert old["pid"] in pids
         assert 3300 < old["ends_in_s"] <= 3600
         descriptors.append(descriptors_of(pid))
@@ -360,8 +360,12 @@ def test_a_database_connection_outlives_a_restart_a_pause_and_drains_but_not_its
         assert paused.returncode == 0, paused.stdout + paused.stderr
         assert small.gslb("drain", "eu-west").returncode == 0
         until(lambda: small.status("eu-west")["drain"], 20, "the drain")
-        until(lambda: small.status("eu-west")["drain"]["clients_left"] == 0, 20, "no clients")
-        assert small.status("eu-west")["drain"]["internal_connections"] == 1
+        drain = until(
+            lambda: (now := small.status("eu-west")["drain"])["clients_left"] == 0 and now,
+            20,
+            "no clients",
+        )
+        assert drain["internal_connections"] == 1
         client.sendall(b"EXEC\r\n")
         assert client.recv(100) == b"*0\r\n"
 

@@ -102,8 +102,8 @@ def test_clients_leave_a_drained_node_and_return_when_the_other_dies(
         try:
             start_region(network, tmp_path)
             start_front(network, tmp_path)
-            until(lambda: nodes_in_use(network), 60, "the region serves")
-            drained = "host-b" if nodes_in_use(network) == {"host-b"} else "host-a"
+            in_use = until(lambda: nodes_in_use(network), 60, "the region serves")
+            drained = "host-b" if in_use == {"host-b"} else "host-a"
             [other] = NODES.keys() - {drained}
 
             until(lambda: not gslb("drain", f"eu-west/{drained}").returncode, 60, "the drain")

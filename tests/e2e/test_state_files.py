@@ -37,12 +37,15 @@ def test_a_node_without_a_usable_disk_starts_and_says_so(small):
         )
         try:
             until(lambda: small.region_of() == "eu-west", 20, "answers")
+            # A busy machine may cause another alert of this rule first.
             until(
-                lambda: "resource_shortage" in [one["rule"] for one in small.status()["alerts"]],
+                lambda: any(
+                    one["rule"] == "resource_shortage" and "the state is in memory" in one["text"]
+                    for one in small.status()["alerts"]
+                ),
                 10,
                 "an alert",
             )
-            assert any("the state is in memory" in one["text"] for one in small.status()["alerts"])
             assert (
                 small.gslb(
                     "alerts", "silence", "flapping", "--for", "1h", "--node", small.admin

@@ -448,8 +448,12 @@ def test_a_certificate_that_ends_soon_is_one_alert_with_all_who_use_it(secure):
 
     # a check was shown the one that this listener has
     users = "checked/door", f"127.0.0.1:{secure.ports['tls']}"
-    until(lambda: all(user in " ".join(texts()) for user in users), 15, "both users")
-    assert len(texts()) == 1
+
+    def texts_with_both_users():
+        found = texts()
+        return all(user in " ".join(found) for user in users) and found
+
+    assert len(until(texts_with_both_users, 15, "both users")) == 1
     # After a restart by another test, the alert is back before the first check.
     series = 'gslb_checked_certificate_expiry_seconds{target="checked/door"}'
     metrics = f"{secure.box.admin_url('eu-west')}/metrics"

@@ -75,7 +75,8 @@ def test_a_region_that_dies_together_with_the_prober_leaves_the_answers(small, h
 def test_dns_goes_on_while_the_front_door_hangs(sandbox):
     with running(sandbox.cluster(), "edge-1"):
         until(lambda: sandbox.region_of() == sandbox.front_region() == "eu-west", 20, "the edge")
-        dns, http = workers(sandbox, "edge-1"), workers(sandbox, "edge-1", "HTTP")
+        dns = until(lambda: workers(sandbox, "edge-1"), 20, "a ready worker for DNS")
+        http = until(lambda: workers(sandbox, "edge-1", "HTTP"), 20, "a ready worker for HTTP")
         assert (len(dns), len(http)) == (1, 1)
         assert Path(f"/proc/{http[2]}/comm").read_text() == "gslb-http-2\n"
         with Load(sandbox.region_of) as load:
@@ -156,7 +157,8 @@ def test_control_is_replaced_and_answers_never_stop(small):
 def test_a_worker_that_starts_while_control_is_away_serves_by_the_last_state(sandbox):
     with running(sandbox.cluster(), "edge-1"):
         until(lambda: sandbox.region_of() == "eu-west", 20, "DNS")
-        control, worker = sandbox.status()["processes"][0]["pid"], workers(sandbox, "edge-1")[1]
+        worker = until(lambda: workers(sandbox, "edge-1")[1], 20, "a ready worker")
+        control = sandbox.status()["processes"][0]["pid"]
         os.kill(control, signal.SIGSTOP)
         os.kill(worker, signal.SIGKILL)
         until(lambda: not alive(worker), 5, "the worker is gone")
@@ -167,8 +169,7 @@ def test_a_worker_that_starts_while_control_is_away_serves_by_the_last_state(san
 
 def test_explain_names_a_worker_that_is_behind(sandbox):
     with running(sandbox.cluster(), "edge-1") as cluster:
-        until(lambda: bool(workers(sandbox, "edge-1")), 20, "a worker")
-        (worker,) = workers(sandbox, "edge-1").values()
+        (worker,) = until(lambda: workers(sandbox, "edge-1"), 20, "a worker").values()
         # the supervisor would replace the worker
         os.kill(cluster.members["edge-1"].process.pid, signal.SIGSTOP)
         os.kill(worker, signal.SIGSTOP)

@@ -70,8 +70,7 @@ def test_a_full_disk_stops_nothing_and_leaves_the_last_good_state_whole(hosts):
             hosts.cut("edge-1", other)
         hosts.node("edge-1")
         until(lambda: '"stale": true' in hosts.status("edge-1"), 10, "what was last kept is there")
-        until(lambda: hosts.answer("edge-1"), 10, "its workers run")
-        assert hosts.answer("edge-1") == "eu-west"
+        assert until(lambda: hosts.answer("edge-1"), 10, "its workers run") == "eu-west"
     finally:
         hosts.kill("edge-1")
         subprocess.run(["umount", "-l", str(folder)], check=True)

@@ -85,22 +85,30 @@ def patience() -> float:
     return min(6.0, 1 + os.getloadavg()[0] / (os.cpu_count() or 1))
 
 
-def until(condition: Callable[[], bool], deadline_s: float, what: str) -> float:
-    """Polls until `condition()` is true; returns the seconds it took. Fails after `deadline_s`, later if it is busy.
+def until[T](condition: Callable[[], T], deadline_s: float, what: str) -> T:
+    """Polls until `condition()` is true, and returns its value. Fails after `deadline_s`, later if it is busy.
 
+    Assert on that value if the state may pass, as a problem or an alert does: a second call may find another.
     It polls less often after a while, and if a poll takes long, as a command does: polls take the CPU time of others.
     """
     started, pause_s = time.monotonic(), POLL_FIRST_S
     last: Exception | None = None
     while (waited := (polled := time.monotonic()) - started) < deadline_s * patience():
         try:
-            if condition():
-                return waited
+            if value := condition():
+                return value
         except _NOT_YET as error:
             last = error
         time.sleep(max(pause_s, min(6 * (time.monotonic() - polled), POLL_SLOW_MAX_S)))
         pause_s = min(1.3 * pause_s, POLL_MAX_S)
     raise AssertionError(f"{what}: not within {waited:.0f} s" + (f" ({last})" if last else ""))
+
+
+def seconds_until(condition: Callable[[], object], deadline_s: float, what: str) -> float:
+    """Like `until`, but returns how long it took."""
+    started = time.monotonic()
+    until(condition, deadline_s, what)
+    return time.monotonic() - started
 
 
 def _accepts(address: str) -> bool:

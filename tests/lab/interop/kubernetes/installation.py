@@ -22,7 +22,7 @@ from tests.lab.interop.kubernetes.control_plane import ControlPlane
 from tests.lab.interop.kubernetes.node import TOOLS_IMAGE, Node
 from tests.lab.interop.kubernetes.web_server import WebServer
 from tests.support.clusters.background_load import Load
-from tests.support.clusters.sandbox import until
+from tests.support.clusters.sandbox import seconds_until, until
 from tests.support.config.config_file import ConfigFile
 from tests.support.config.kubernetes_objects import host, ingress, manifest, service
 from tests.support.hosts.images import ROOT
@@ -74,7 +74,9 @@ def all_are_up(edge):
 
 
 def moves(name, region, event=""):
-    took_s = until(lambda: regions_of(name) == {region}, 60, f"{name} is answered with {region}")
+    took_s = seconds_until(
+        lambda: regions_of(name) == {region}, 60, f"{name} is answered with {region}"
+    )
     if event:
         print(f"\n{event}: {took_s:.2f} s")
     return took_s
@@ -249,7 +251,7 @@ class Installation:
             errors = self.claims(region)["watchers"].values()
             return sum(bool(re.search(pattern, error)) for error in errors) == 2
 
-        return until(both_do, 60, f"both watchers of {region} report {pattern}")
+        return seconds_until(both_do, 60, f"both watchers of {region} report {pattern}")
 
     def wait_until_well(self):
         """Also finds `edge` and `balancer`, the pods whose admin API the tests use."""

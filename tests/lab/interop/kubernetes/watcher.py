@@ -33,7 +33,7 @@ from tests.lab.interop.kubernetes.installation import (
     query,
     regions_of,
 )
-from tests.support.clusters.sandbox import until
+from tests.support.clusters.sandbox import seconds_until, until
 from tests.support.config.kubernetes_objects import (
     GATEWAY_GROUP,
     UNREADABLE_FIELDS,
@@ -377,7 +377,7 @@ def test_size_no_name_waits_while_the_flooded_namespace_is_listed_again(site):
 
     site.clusters[US].apply(ingress("after-flood", "web"))
     moves("after-flood", US, "a new name")
-    took_s = until(lambda: is_real_name("after-flood"), 60, "it is in the NSEC chain")
+    took_s = seconds_until(lambda: is_real_name("after-flood"), 60, "it is in the NSEC chain")
     print(f"it is in the NSEC chain after another {took_s:.2f} s")
 
 
