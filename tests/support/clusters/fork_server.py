@@ -28,8 +28,18 @@ from typing import IO, Any
 
 from gslb.admin.unix_socket import peer_uid
 from gslb.cli import main as cli
+from gslb.common.json_documents import adapter_of
+from gslb.common.report_fields import DECLARED_FIELDS
+from gslb.config.files.revisions import Revisions
 from gslb.config.load import load
+from gslb.control.cluster.nodes.models import NodeStatus
+from gslb.control.failback.models import SavedServing
+from gslb.control.health.models import SavedLeaders, SavedRegions, SavedServers, SavedServices
 from gslb.control.plans import prefix_tables
+from gslb.control.rollout.models import RolloutOverview
+from gslb.control.status.cluster_responses import ClusterResponse
+from gslb.control.status.history.models import HistoryResponse
+from gslb.node import components
 from gslb.steering.geo.database import location_of
 from gslb.tools.demo import cluster
 from tests.support.clocks.wrong_clock import with_clock_site
@@ -44,6 +54,8 @@ _LOADED = (
     "gslb.cli.main",
     "gslb.tools.demo.backends",
     "gslb.tools.demo.visitors",
+    "gslb.cli.cluster_status",
+    "gslb.cli.node_status",
     "gslb.node.start",
     "gslb.node.control",
     "gslb.node.worker.dns_plane",
@@ -62,6 +74,19 @@ _LOADED = (
     "importlib.readers",
     # see `_with_own_server`
     *(f"gslb.cli.{name}" for name in set(cli.MODULES.values()) - {"demo", "drill"}),
+)
+# what every node reads from its state directory, and the largest responses that commands read
+_DOCUMENTS = (
+    Revisions,
+    SavedLeaders,
+    SavedRegions,
+    SavedServers,
+    SavedServices,
+    SavedServing,
+    ClusterResponse,
+    HistoryResponse,
+    NodeStatus,
+    RolloutOverview,
 )
 # in the environment: a checkout, and the abstract Unix socket of its shared fork server
 SHARED = "GSLB_FORK_SERVER"
@@ -314,13 +339,25 @@ def _with_own_server(request: dict[str, Any]) -> dict[str, Any] | None:
     return request
 
 
-def main() -> None:
-    """Runs the fork server."""
+def _warm_up() -> None:
+    """Does once what each node and each command would do at its start."""
     for module in _LOADED:
         importlib.import_module(module)
+    for name in dir(components):  # resolves its lazy imports
+        getattr(components, name)
     # imports the plug-ins, and builds the schemas of their options
     load(Path("regions"), environment={})
     location_of({"country": {"iso_code": "DE"}})  # reads the table of countries
+    # pydantic builds a validator when it is first used
+    for field in DECLARED_FIELDS.values():
+        field.parse(())
+    for document in _DOCUMENTS:
+        adapter_of(document)
+
+
+def main() -> None:
+    """Runs the fork server."""
+    _warm_up()
     # these nodes share a cache of their own, as others remove all tables but a few
     prefix_tables.FILES_MAX = 1000
     gc.freeze()

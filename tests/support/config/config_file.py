@@ -7,7 +7,6 @@ Each change replaces the file atomically, so nodes may be running. Comments are 
 expanded; the order of keys is kept.
 """
 
-import io
 import json
 import os
 from collections.abc import Iterator
@@ -15,9 +14,16 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from ruamel.yaml import YAML
+import yaml
+from ruamel.yaml.resolver import VersionedResolver
 
 from gslb.config.files.yaml_reader import read
+
+
+class _Dumper(yaml.CSafeDumper):
+    """libyaml, which is ten times as fast as ruamel.yaml. It quotes as YAML 1.2 needs it: `1e3`, but not `off`."""
+
+    yaml_implicit_resolvers = VersionedResolver().versioned_resolver
 
 
 def parse(text: str) -> dict[str, Any]:
@@ -81,13 +87,9 @@ class ConfigFile:
     def write(self, settings: dict[str, Any]) -> None:
         """Replaces or creates the whole file."""
         settings = _plain(settings)
-        stream = io.StringIO()
-        yaml = YAML(typ="safe")
-        yaml.default_flow_style = False
-        yaml.representer.sort_base_mapping_type_on_output = False
-        yaml.dump(settings, stream)
-        assert parse(stream.getvalue()) == settings, "gslb would read other values"
-        self._replace_file(stream.getvalue())
+        text = yaml.dump(settings, Dumper=_Dumper, sort_keys=False, allow_unicode=True)
+        assert parse(text) == settings, "gslb would read other values"
+        self._replace_file(text)
 
     def replace_text(self, old: str, new: str) -> None:
         """Replaces every occurrence of `old`. Only for tests of the text itself, such as of a comment."""

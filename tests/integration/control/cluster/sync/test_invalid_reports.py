@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import json
+import random
 import time
 from datetime import UTC, datetime
 
@@ -27,8 +28,8 @@ from tests.support.control.reports import HOSTILE_VALUES, full_payload, mutated,
 REGIONS = ("ap-south", "eu-west", "us-east")
 HONEST = "us-east"
 HOSTILE = "eu-west"
-# The other fields of a report are ignored or read differently if one of these is invalid.
-ENVELOPE = ("region",)
+# The other fields of a report are ignored or read differently if one of these is invalid or set.
+ENVELOPE = ("region", "stopped_by")
 
 
 class RunningControl:
@@ -197,34 +198,48 @@ async def test_invalid_entries_are_counted_by_field_and_valid_ones_are_not(edge)
     assert await dropped() == {'gslb_report_entries_dropped_total{field="traffic"}': 1}
 
 
-def hostile_payloads(value):
-    """Payloads that together have `value` at every path; each changes one path in every field."""
-    payload = payload_of(HOSTILE)
-    # Nothing else counts of a node that stops.
-    yield payload | {"stopped_by": value}
-    del payload["stopped_by"]
-    for name in ENVELOPE:
-        for path in paths(payload[name]):
-            yield mutated(payload, (name, *path), value)
-    paths_by_field = {name: [*paths(payload[name])] for name in payload if name not in ENVELOPE}
-    for index in range(max(map(len, paths_by_field.values()))):
-        yield payload | {
-            name: mutated(payload[name], field_paths[index], value)
-            for name, field_paths in paths_by_field.items()
-            if index < len(field_paths)
-        }
+def distinct_mutations(name, sample):
+    """Tries each hostile value at each path of a field, and returns one mutation for each result of the validation.
+
+    The control plane sees only that result, and most hostile values have the same: an entry is dropped.
+    """
+    by_result = {}
+    for path in paths(sample):
+        for description, value in HOSTILE_VALUES.items():
+            document = mutated(sample, path, value)
+            result = repr(DECLARED_FIELDS[name].validate(document))
+            by_result.setdefault(result, (f"{description} at {(name, *path)}", {name: document}))
+    return list(by_result.values())
+
+
+def hostile_changes(payload):
+    """Returns lists of mutations that together have all distinct ones. A list changes each field at most once."""
+    by_field = {name: distinct_mutations(name, sample) for name, sample in payload.items()}
+    alone = [[mutation] for name in ENVELOPE for mutation in by_field.pop(name)]
+    together = [[] for _ in range(max(map(len, by_field.values())))]
+    # They are spread, so that most fields beside a changed one are valid.
+    rng = random.Random(1)
+    for mutations in by_field.values():
+        for changes, mutation in zip(rng.sample(together, len(mutations)), mutations, strict=True):
+            changes.append(mutation)
+    return alone + together
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(900)  # it tries each field of each shared value
 @pytest.mark.parametrize(("role", "name"), [("edge", "edge-1"), ("region", HOSTILE)])
 async def test_no_value_in_a_report_affects_the_reports_of_other_nodes(
     tmp_path, monkeypatch, role, name
 ):
     async with running_control(tmp_path, monkeypatch, role, name) as node:
-        for description, value in HOSTILE_VALUES.items():
-            print(description)
-            for payload in hostile_payloads(value):
+        valid = payload_of(HOSTILE)
+        all_changes = hostile_changes(valid)
+        del valid["stopped_by"]
+        for batch in itertools.batched(all_changes, 10, strict=False):
+            for changes in batch:
+                payload = valid.copy()
+                for _, change in changes:
+                    payload |= change
+                print(*(description for description, _ in changes), sep=", ")
                 # An override with a high stamp would hide those of the next reports.
                 for key in [key for key in node.overrides.entries if key[0] != HONEST]:
                     del node.overrides.entries[key]
