@@ -11,7 +11,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv .cache/uv demo lint reference size format lint-ci docs test check test-all coverage programs bench simulate situations recording dist audit lock clean
+.PHONY: help .venv .cache/uv demo lint reference size format lint-ci docs test check test-all coverage programs bytecode bench simulate situations recording dist audit lock clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 12
@@ -122,6 +122,11 @@ programs: .venv/.tools  ## install the programs that the tests need
 		command -v $$name .cache/$$name/bin/$$name >/dev/null || ! command -v micromamba >/dev/null \
 			|| micromamba create -qy -p $(CURDIR)/.cache/$$name -c conda-forge $$package || true; \
 	done
+
+# In a new clone, each worker of pytest would do this for itself, at the same time. Errors are left to the tests.
+bytecode: .venv/.tools  ## compile gslb and the tests, which takes a minute in a new clone
+	-$(BIN)/python -m compileall -qq gslb
+	-$(BIN)/pytest --collect-only >/dev/null
 
 bench: .venv/.tools  ## compare CPU time and memory with nginx, HAProxy, Caddy, gdnsd and Knot; BENCH=--help lists the options
 	.ci/apt gdnsd:gdnsd nginx:nginx haproxy:haproxy dnsperf:dnsperf caddy:caddy taskset:util-linux \

@@ -16,6 +16,8 @@ import socket
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
+from tests.support.selection import is_extended
+
 gc.disable()  # during collection, which frees nothing
 # No test needs a public authority. OpenSSL reads the system's in 60 ms, for each context: aiohttp makes two at import.
 os.environ["SSL_CERT_FILE"] = os.devnull
@@ -72,8 +74,11 @@ def pytest_keyboard_interrupt(excinfo):
 
 
 def pytest_collection_modifyitems(items):
-    """The longest files go first, so that no worker is left alone with one at the end."""
-    items.sort(key=lambda item: not item.nodeid.startswith(LONGEST))
+    """The longest files go first and those with only quick tests last, so that no worker is left alone at the end."""
+    with_slow_tests = {item.path for item in items if is_extended(item)}
+    items.sort(
+        key=lambda item: (not item.nodeid.startswith(LONGEST), item.path not in with_slow_tests)
+    )
 
 
 @pytest.fixture(scope="session", autouse=True)

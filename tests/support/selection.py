@@ -79,6 +79,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             )
 
 
+def is_extended(item: pytest.Item) -> bool:
+    return any(item.get_closest_marker(name) for name in EXTENDED_MARKS)
+
+
 def _is_long(item: pytest.Item) -> bool:
     return item.get_closest_marker("long") is not None
 
@@ -86,9 +90,8 @@ def _is_long(item: pytest.Item) -> bool:
 def _leave_out_extended(config: pytest.Config, items: list[pytest.Item]) -> None:
     basic, extended = [], []
     for item in items:
-        is_extended = any(item.get_closest_marker(name) for name in EXTENDED_MARKS)
         is_kept = config.option.rules and item.get_closest_marker("rule")
-        (extended if is_extended and not is_kept else basic).append(item)
+        (extended if is_extended(item) and not is_kept else basic).append(item)
     items[:] = basic
     config.hook.pytest_deselected(items=extended)
     text = f"{len(extended)} more tests need other programs, root, IPv6 or more time: `make test-all` runs them, too."

@@ -79,7 +79,8 @@ def _configure(sandbox: SmallSandbox, ports: dict[str, int]) -> None:
             "location": {"latitude": place.latitude, "longitude": place.longitude},
             "targets": ["127.0.0.1"],
             "url": f"http://{name}.localhost:{ports[name]}",
-            "check": {"type": "http", "path": "/"},
+            # No test lets them fail. At the default interval, their checks are most of the cluster's work.
+            "check": {"type": "http", "path": "/", "interval": "5s", "rise": 1},
         }
         sandbox.file(f"{name}.yaml").write(region)
     check = {"type": "http", "path": "/primary", "rise": 1, "fall": 1}

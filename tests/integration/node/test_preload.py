@@ -3,6 +3,7 @@
 import json
 import subprocess
 import sys
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -121,6 +122,7 @@ print(*DECLARED_FIELDS)
 """
 
 
+@cache
 def run(code):
     return subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, text=True)
 

@@ -140,6 +140,7 @@ class Imported:
 def assert_same_answers(directory, records, checks, names=(WWW,)):
     """Compares these names for all CLIENTS, both families and every combination of failures."""
     ours = Imported(directory)
+    assert ours.config.services.keys() >= set(names)
     theirs = Route53(records, checks, HOSTS)
     used = {record.get("HealthCheckId") for record in records}
     configs = [check["HealthCheckConfig"] for check in checks if check["Id"] in used]

@@ -8,7 +8,6 @@ import random
 import socket
 import threading
 from dataclasses import replace
-from hashlib import sha256
 
 import pytest
 from h2.settings import SettingCodes
@@ -58,8 +57,8 @@ def framed(framing: str = "length", body: bytes = BODY) -> bytes:
 
 
 def is_intact(body: bytes) -> bool:
-    """Unlike `==`, this doesn't make pytest compare megabytes line by line."""
-    return sha256(body).digest() == sha256(BODY).digest()
+    """Unlike `==` in an `assert`, this doesn't make pytest compare megabytes line by line."""
+    return body == BODY
 
 
 async def answer_once(backend, reader, writer):

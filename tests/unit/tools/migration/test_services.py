@@ -170,7 +170,6 @@ def compare(folder, seed):
                 folder, zone.records, checks, *options, *(f"--accept={name}" for name in refused)
             )
             assert result.exit_code == 0, result.output
-        assert Imported(folder / "regions").config.services.keys() >= steered - refused
         assert_same_answers(folder / "regions", zone.records, checks, sorted(steered - refused))
     except AssertionError as error:
         error.add_note("\n".join([f"seed {seed}, in {folder}:", *map(json.dumps, zone.records)]))
