@@ -226,6 +226,7 @@ def hostile_changes(payload):
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(900)  # it tries each field of each shared value
 @pytest.mark.parametrize(("role", "name"), [("edge", "edge-1"), ("region", HOSTILE)])
 async def test_no_value_in_a_report_affects_the_reports_of_other_nodes(
     tmp_path, monkeypatch, role, name
