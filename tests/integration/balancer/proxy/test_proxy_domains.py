@@ -9,8 +9,18 @@ import pytest
 from gslb.config.compile.plan import compile_plan
 from gslb.edge.frontdoor.frontdoor import FrontDoor
 from gslb.http.listeners.https_redirect import HttpsRedirect, hosts_of
-from gslb.model import RegionStatus, State, Status, World
+from gslb.model import (
+    Destination,
+    PoolSpillover,
+    RegionStatus,
+    ServicePool,
+    SpilloverCause,
+    State,
+    Status,
+    World,
+)
 from gslb.model.domains import DomainRow, PackedDomains
+from gslb.model.drills import DrillStep
 from gslb.model.maintenance import MaintenancePage
 from gslb.steering.geo.locate import Locator
 from tests.support.clusters.sandbox import free_port
@@ -26,6 +36,10 @@ UP = {"east": RegionStatus(State.UP), "west": RegionStatus(State.UP)}
 HEALTHY = Status(regions=UP)
 DRAINING = Status(draining=True, regions=UP)
 WITHOUT_SERVERS = Status(servers={"app/s": State.DOWN}, regions=UP)
+ALL_LEAVE = PoolSpillover(
+    weight=0.0, cause=SpilloverCause.CAPACITY, destinations={"west": Destination()}
+)
+SPILLING = Status(regions=UP, pool_spillover={ServicePool(APP, "app"): ALL_LEAVE})
 CHALLENGE = "/.well-known/acme-challenge/token"
 CHALLENGES = {f"{DOMAIN}/token": "token.thumbprint"}
 ROUTES = (
@@ -99,6 +113,7 @@ class Sites:
     ):
         service = {"regions": regions, "aliases": [ALIAS], "customer_domains": True}
         service |= {"steering": [{"failover": {"order": regions}}], "failback": "immediate"}
+        service["spillover"] = "always"
         routes = []
         if routes_in == "service":
             service["http"] = {"routes": ROUTES}
@@ -206,6 +221,14 @@ SETUPS = {
     "drain": ({"status": DRAINING}, "west app HOST"),
     "no servers": ({"status": WITHOUT_SERVERS}, "west app HOST"),
     "service of another region": ({"regions": ["west"]}, "west app HOST"),
+    "drill": (
+        {"status": replace(HEALTHY, drill=DrillStep("1" * 16, "east", 100))},
+        "west app HOST",
+    ),
+    "spillover": ({"status": SPILLING}, "west app HOST"),
+    "hold": ({"status": replace(HEALTHY, held={APP: ("east",)}, session_share=0)}, "west app HOST"),
+    "drained wildcard": ({"name": "*.apps.example.com", "status": DRAINING}, "west app HOST"),
+    "foreign wildcard": ({"name": "*.apps.example.com", "regions": ["west"]}, "west app HOST"),
     "maintenance": ({"status": in_maintenance()}, "maintenance"),
 }
 
@@ -280,6 +303,13 @@ async def test_a_region_that_lacks_a_domain_hands_it_back_to_the_front_door(site
     sites.remove("east")
     assert (await sites.get("door", DOMAIN)).whole.decode() == f"west app {DOMAIN}"
     assert (await sites.get("door", DOMAIN, "/admin")).status == 403
+
+
+@pytest.mark.parametrize("setup", ["service of another region", "hold"])
+async def test_a_domain_that_its_region_lacks_is_served_in_no_other(sites, setup):
+    await sites.start(**SETUPS[setup][0])
+    sites.remove("west")
+    assert [(await sites.get(node, DOMAIN)).status for node in ("east", "door")] == [503, 503]
 
 
 async def test_a_domain_is_redirected_to_https_only_with_a_certificate(sites):
