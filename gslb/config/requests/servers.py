@@ -208,6 +208,8 @@ class _Search:
             site = self._table.site_of(host)
             sites = {site, self._table.site_of("")} if self._table.leaves_requests(site) else {site}
             chosen = [entry._replace(host=host) for one in sites for entry in by_site[one]]
+            if site in self._table.sites_with_domains:
+                chosen += by_site[self._table.site_of("")]
             yield own, with_fixed_host[host] + chosen
 
     def _is_news(self, user: Route | Listener, label: str) -> bool:

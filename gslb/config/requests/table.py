@@ -244,6 +244,12 @@ class RouteTable:
     def sites(self) -> list[Website]:
         return list(dict.fromkeys(map(self.site_of, self.hosts)))
 
+    @cached_property
+    def sites_with_domains(self) -> set[Website]:
+        """The named sites whose servers also take hosts that this node may not know."""
+        names = (name for name, service in self._services.items() if service.takes_domains)
+        return set(map(self.site_of, names)) - {self.site_of("")}
+
     def leaves_requests(self, site: Website) -> bool:
         """Return whether the routes for all hosts get some requests of a site."""
         return bool(self._for_all_hosts) and self.position(self._for_all_hosts[0]) <= site.end

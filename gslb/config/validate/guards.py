@@ -169,7 +169,7 @@ def _remedy(ways: Sequence[Way]) -> tuple[str, bool]:
     sentences = [_limit_remedy(ways) if way.kind == "limit" else closing[way.kind]]
     if way.guard.tcp_listener is not None:
         sentences = ["require the same certificates here"]
-    elif all(one.kind == "host" for one in ways):
+    elif all(one.kind == "host" for one in ways) and not _has_virtual_hosts(way):
         sentences.append(
             f"if the servers tell hosts apart, add `virtual_hosts: true` to the pool {way.pool}"
         )
@@ -180,6 +180,10 @@ def _remedy(ways: Sequence[Way]) -> tuple[str, bool]:
         declaration = f"write `routes: [{{pool: {way.pool}, {line}}}]`"
     meant = "unlimited" if way.kind == "limit" else "open"
     return "; ".join([*sentences, f"if it is meant to be {meant}, {declaration}"]), True
+
+
+def _has_virtual_hosts(way: Way) -> bool:
+    return way.table.balancer.pools[way.pool].virtual_hosts
 
 
 def _limit_remedy(ways: Sequence[Way]) -> str:

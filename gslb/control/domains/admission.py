@@ -6,6 +6,7 @@ from urllib.parse import urlsplit
 from gslb.config.compile.certificate_names import AutomaticName, delegated_name
 from gslb.config.files.zone_names import nameservers, zone_of
 from gslb.config.schema.config import Config
+from gslb.http.request import host_name
 from gslb.model import Plan, closest
 
 NOT_TAKEN = "the service doesn't have `customer_domains: true`"
@@ -59,7 +60,9 @@ class DomainAdmission:
             text = f"the name is that of a name server of {origin}"
             hosts |= dict.fromkeys(nameservers(zone, origin), text)
         for name, balancer in config.balancers.items():
-            written = (host for route in balancer.routes for host in route.match.hosts)
+            written = [host for route in balancer.routes for host in route.match.hosts]
+            # As a domain, the Host that a route gives its servers would lead past its guards.
+            written += (host_name(route.host) for route in balancer.routes if route.host)
             hosts |= {host: f"a route in {name} has the host {host}" for host in written}
         urls = {config.admin.url or "": "the name is that of the dashboard"}
         for name, service in config.services.items():

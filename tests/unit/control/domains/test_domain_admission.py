@@ -10,7 +10,7 @@ from gslb.cli.main import cli
 from gslb.config.compile.plan import compile_plan
 from gslb.config.files.credentials import added_credentials
 from gslb.config.files.texts import ConfigTexts
-from gslb.config.load import load_settings
+from gslb.config.load import load, load_settings
 from gslb.config.requests.changes import request_changes, weaker_access
 from gslb.control.domains.admission import DomainAdmission
 from gslb.control.domains.changes import StoredDomains
@@ -27,7 +27,7 @@ TOKEN = "sha256:" + "0" * 64
 def configure(tmp_path):
     """Return a function that loads a cluster whose www takes domains, after `(file, key, value)`s."""
 
-    def load(*edits):
+    def edit(*edits):
         write(tmp_path, FILES | {"cluster.key": "k" * 32, "cookie.key": "c" * 32})
         base = [
             ("gslb", "acme", {"agree_to_terms": True}),
@@ -47,7 +47,7 @@ def configure(tmp_path):
             file.remove(path) if value is None else file.update(parent, **{key: value})
         return load_settings(ConfigTexts(tmp_path))
 
-    return load
+    return edit
 
 
 def route(host, **keys):
@@ -143,10 +143,11 @@ def test_a_limited_token_gains_nothing_without_a_finding(configure):
 
 
 def test_a_domain_conflicts_with_each_name_that_the_configuration_covers(configure):
+    rewriting = route(WWW) | {"host": "wiki.internal:8080"}
     config = configure(
         ("gslb", f"services/{API}/aliases", ["api.example.org", "*.apps.example.org"]),
         ("gslb", f"services/{API}/urls", {"east": "https://api-east.example.org"}),
-        ("west", "balancer/routes", [route(["old.example.org", "*.in.example.org"]), route(WWW)]),
+        ("west", "balancer/routes", [route(["old.example.org", "*.in.example.org"]), rewriting]),
     )
     conflict = DomainAdmission(config, compile_plan(config)).conflict
     causes = {
@@ -158,12 +159,34 @@ def test_a_domain_conflicts_with_each_name_that_the_configuration_covers(configu
         "east.example.net": "region east",
         "old.example.org": "a route in west",
         "a.in.example.org": "a route in west",
+        "wiki.internal": "a route in west",
     }
     assert {name: cause for name, cause in causes.items() if cause not in conflict(name, WWW)} == {}
     for free in (SHOP, "notexample.com", "apps.example.org", "a.old.example.org"):
         assert conflict(free, WWW) is None
     assert "customer_domains" in conflict(SHOP, API)
     assert "not in the configuration" in conflict(SHOP, "gone.example.com")
+
+
+def test_virtual_hosts_are_no_reason_to_let_an_unknown_domain_pass_its_guards(configure, tmp_path):
+    """Until a node knows a domain, that gets the routes for all hosts. The servers may know it."""
+    guard = {"match": {"host": WWW, "path": "/admin*"}, "pool": "web", "allow": ["10.0.0.0/8"]}
+
+    def check(rest, *edits):
+        for region in "west", "east":
+            edits += (
+                (region, "balancer/routes", [guard, route(WWW), {"match": {}} | rest]),
+                (region, "allow_plaintext", True),
+                (region, "balancer/pools/web/virtual_hosts", True),
+            )
+        configure(*edits)
+        load(tmp_path, environment=None, geo_files=False, strict=True)
+
+    check({"pool": "web"}, NO_WWW)
+    check({"respond": {"status": 404}})
+    with pytest.raises(ConfigError, match=f"without the .* of {WWW} /admin") as error:
+        check({"pool": "web"})
+    assert "add `virtual_hosts" not in str(error.value)
 
 
 ALIAS = "gslb", f"services/{API}/aliases", [SHOP]
