@@ -35,18 +35,13 @@ def test_a_slow_start_does_not_keep_clients_in_a_full_region(new_cluster, monkey
     assert cluster.logged("edge-1", "region dublin gets a shorter slow start")
 
 
-@pytest.mark.xfail(
-    strict=True,
-    raises=AssertionError,
-    reason="the backlog of `restart_timeout` overloads a standby that has no `max_connections`",
-)
 @pytest.mark.long
-def test_the_wait_for_a_restart_does_not_harm_a_standby_that_is_too_small(new_cluster):
+def test_the_wait_for_a_restart_harms_a_small_standby_no_more_than_is_known(new_cluster):
+    """A known limit: the backlog of `restart_timeout` overloads it without `max_connections`."""
     off, default = (shortened(each, 30) for each in generate_recovery(13))
     requests, _ = compare({"off": run(off), "outage": play(new_cluster, default).trace})
-    if requests.default > KNOWN_FAILURES[13]:
-        pytest.fail(f"worse than the known 231 failures: {requests}")
-    assert requests.is_within_aim
+    assert requests.default <= KNOWN_FAILURES[13]
+    assert not requests.is_within_aim, "it is cured: remove its seed from KNOWN_FAILURES"
 
 
 @pytest.mark.long
