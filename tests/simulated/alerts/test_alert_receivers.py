@@ -59,7 +59,7 @@ def test_a_test_alert_passes_a_silence_but_a_dry_run_sends_none(new_cluster):
     assert cluster.notified("test") == [("firing", "hook")]
 
 
-def test_a_test_without_receivers_fails(new_cluster):
+def test_alerts_test_fails_without_receivers(new_cluster):
     cluster = new_cluster(servers_per_region=1)
     cluster.file("gslb.yaml").update("alerts", receivers={})
     start(cluster)

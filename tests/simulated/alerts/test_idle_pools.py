@@ -45,5 +45,5 @@ def test_a_stopped_pool_with_the_weight_0_causes_only_a_ticket(new_cluster, rule
     [{"routes": [PREVIEW, SPLIT]}, {"listen": [{"address": "0.0.0.0:81", "tcp": "blue"}]}],
     ids=["route", "tcp"],
 )
-def test_it_pages_if_it_has_another_use(new_cluster, options):
+def test_a_stopped_pool_with_the_weight_0_pages_if_it_has_another_use(new_cluster, options):
     assert ("servers_down", "page") in levels_after_stop(new_cluster, "servers_down", **options)

@@ -558,7 +558,7 @@ def test_apply_does_not_wait_for_a_bundle_that_never_arrived(new_cluster, monkey
 # Attackers
 
 
-def test_a_token_can_not_introduce_a_bundle(new_cluster):
+def test_neither_a_token_nor_a_compromised_node_can_introduce_a_bundle(new_cluster, monkeypatch):
     cluster = started(new_cluster, edge_count=1)
     apply(cluster, 1)
     old = confirmed_bundle(cluster)
@@ -575,12 +575,6 @@ def test_a_token_can_not_introduce_a_bundle(new_cluster):
     cluster.wait(2)
     assert versions(cluster) == {version}
 
-
-def test_a_compromised_node_can_not_introduce_a_bundle(new_cluster, monkeypatch):
-    cluster = started(new_cluster, edge_count=1)
-    apply(cluster, 1)
-    old = confirmed_bundle(cluster)
-    version = apply(cluster, 2)
     forgeries = signed(cluster, FUTURE, OTHER_KEY), signed(cluster, FUTURE, action="preview")
     for data in (*forgeries, old):
         announce(monkeypatch, "dublin/a", data)

@@ -32,7 +32,7 @@ def move_in(cluster, http=TO_WEB):
     cluster.file("gslb.yaml").update(f"services/{NEAREST}", http=http)
 
 
-def test_the_example_of_the_guide(new_cluster):
+def test_the_guides_example_of_routes_in_a_service_works_in_each_region(new_cluster):
     example = parse(GUIDE.read_text().split("```yaml\n")[1].partition("```")[0])
     cluster = new_cluster(edge_count=1, servers_per_region=1)
     configure(cluster, http=example["services"][NEAREST]["http"])

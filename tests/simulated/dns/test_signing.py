@@ -187,7 +187,7 @@ def transfer_rcode():
 
 
 @pytest.mark.parametrize("was_off", [True, False], ids=["restart", "jump"])
-def test_18_expired_signatures_are_never_served(new_cluster, monkeypatch, was_off):
+def test_expired_signatures_are_never_served(new_cluster, monkeypatch, was_off):
     cluster = start_signed(new_cluster, secondaries=[{"addresses": ["0.0.0.0/0"]}])
     assert add_challenge("token") == dns.rcode.NOERROR
     cluster.kill("redis")

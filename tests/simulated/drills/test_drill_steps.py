@@ -11,7 +11,7 @@ from tests.simulation.applications import Shop
 from tests.simulation.cluster import address
 from tests.simulation.crowds import start_crowds
 from tests.simulation.drills import PAGES, prepare, start_with, use_sticky_sessions, users
-from tests.simulation.helpers import use_other_balancer
+from tests.simulation.helpers import SPREAD_S, start, use_other_balancer
 from tests.simulation.http_clients import Browser
 from tests.simulation.network import network
 from tests.simulation.processes import clock
@@ -60,6 +60,12 @@ def serving_regions(cluster, after_s=5):
 
 def step_names(report):
     return [step["name"] for step in report["steps"]]
+
+
+def start_for_overrides(cluster):
+    """An override doesn't wait for the reports that a whole drill needs."""
+    start(cluster)
+    cluster.wait(SPREAD_S)
 
 
 # A good standby
@@ -132,7 +138,7 @@ def test_the_standbys_own_clients_do_not_hide_that_it_is_read_only(cluster):
 
 
 @pytest.mark.long
-def test_rare_writes_are_judged_by_themselves(cluster):
+def test_a_drill_judges_rare_writes_apart_from_reads(cluster):
     cluster.servers[STANDBY].is_read_only = True
     start_with(cluster, users(16, write_share=0.02))
     assert f"writes to {NEAREST}" in drill(cluster, "failed", step="20s")["reason"]
@@ -147,7 +153,7 @@ def test_a_standby_with_other_content_is_refused(cluster):
 @pytest.mark.parametrize("forwards_sessions", [True, False], ids=["down", "drain"])
 def test_a_session_that_began_at_a_broken_standby_does_not_stay_there(cluster, forwards_sessions):
     use_sticky_sessions(cluster)
-    start_with(cluster)
+    start_for_overrides(cluster)
     step = {"percent": 100, "forwards_sessions": forwards_sessions}
     cluster.api("/overrides", method="POST", body=FORWARD | step)
     cluster.wait(1)
@@ -168,7 +174,7 @@ def shops(new_cluster, request):
         cluster.file(f"{region}.yaml").update("balancer/pools/web", sticky={"by": request.param})
     for server in cluster.topology.servers:
         cluster.add(server, Shop)
-    start_with(cluster)
+    start_for_overrides(cluster)
     return cluster
 
 
@@ -188,7 +194,7 @@ def test_a_login_from_a_drill_that_passed_outlasts_the_next_drill(shops):
 
 
 @pytest.mark.long
-def test_new_sessions_stay_after_a_pass(cluster):
+def test_sessions_that_began_in_a_drill_stay_at_the_standby_if_it_passes(cluster):
     use_sticky_sessions(cluster)
     start_with(cluster, users(16, until_s=clock.elapsed_s + 80))
     assert "unless it passes" in cluster.output("drill", "dublin", "--dry-run", "--kind", "drain")
@@ -236,20 +242,20 @@ def test_only_the_sessions_that_begin_in_the_dns_step_stay_and_are_reported(clus
 
 
 @pytest.mark.long
-def test_a_small_standby_fails(cluster):
+def test_a_drill_fails_if_the_standby_is_too_small(cluster):
     cluster.add(STANDBY, partial(FiniteServer, workers=2))
     start_with(cluster, users(16), users(4, "virginia"))
     assert "virginia" in drill(cluster, "failed")["reason"]
 
 
 @pytest.mark.long
-def test_lost_logins_fail(cluster):
+def test_a_drill_fails_if_users_lose_their_logins(cluster):
     start_with(cluster, users(16, has_logins=True))
     assert "with 302" in drill(cluster, "failed", step="5s")["reason"]
 
 
 @pytest.mark.long
-def test_lost_logins_can_be_accepted(cluster):
+def test_a_drill_can_accept_lost_logins(cluster):
     start_with(cluster, users(16, has_logins=True))
     [accepted] = drill(cluster, "passed", "--accept", "redirects")["accepted"]
     assert accepted.startswith("redirects: virginia answers")
@@ -292,7 +298,7 @@ def test_a_standby_that_fails_its_own_clients_first_fails_the_drill(cluster):
 
 
 @pytest.mark.rule(32)
-def test_a_quiet_site_is_inconclusive(cluster):
+def test_the_drill_of_a_quiet_site_is_inconclusive(cluster):
     start_with(cluster, users(2))
     result = cluster.gslb("drill", "dublin", "--live", "--for", "5s")
     assert result.exit_code == EXIT_CODES["inconclusive"]
@@ -302,7 +308,7 @@ def test_a_quiet_site_is_inconclusive(cluster):
 
 
 @pytest.mark.long
-def test_errors_that_also_occur_at_home_are_inconclusive(cluster):
+def test_a_drill_with_errors_that_also_occur_at_home_is_inconclusive(cluster):
     start_with(cluster, users(16))
     for server in cluster.servers.values():
         later(AT_50_S, setattr, server, "error_share", 0.4)
@@ -319,7 +325,7 @@ def test_sessions_stay_in_a_drain_and_the_report_says_so(cluster):
 
 
 @pytest.mark.long
-def test_requests_that_cannot_leave_are_inconclusive(cluster):
+def test_a_drill_whose_requests_cannot_leave_is_inconclusive(cluster):
     for region in cluster.topology.regions:
         file = cluster.file(f"{region}.yaml")
         local = {"match": {"path": "/shop", "listener": "public"}, "pool": "web"}
@@ -348,7 +354,7 @@ def test_a_drill_stops_when_the_counts_no_longer_arrive(cluster):
     assert serving_regions(cluster, after_s=1) == {"dublin"}
 
 
-def test_external_balancers_get_probes_only(cluster):
+def test_a_drill_only_probes_external_balancers(cluster):
     for region in cluster.topology.regions:
         use_other_balancer(cluster, region)
     start_with(cluster, users(6))
@@ -377,7 +383,7 @@ def test_the_link_to_the_timeline_has_no_wildcard_address(cluster, url):
 
 
 @pytest.mark.long
-def test_forwarding_stays_within_a_fence(new_cluster):
+def test_a_drill_forwards_no_client_out_of_its_fence(new_cluster):
     cluster = new_cluster(servers_per_region=1, region_count=3)
     farthest = cluster.topology.regions[2]
     prepare(cluster, steering=[{"fence": {"countries": {"IE": ["dublin", farthest]}}}, "nearest"])
@@ -395,7 +401,7 @@ def test_a_host_with_a_route_of_its_own_is_not_forwarded(cluster):
     file = cluster.file("dublin.yaml")
     wiki = {"match": {"host": "wiki.example.org"}, "pool": "web"}
     file.update("balancer", routes=[wiki, *file.get("balancer/routes")])
-    start_with(cluster)
+    start_for_overrides(cluster)
     cluster.api("/overrides", method="POST", body=FORWARD | {"percent": 100})
     cluster.wait(1)
     assert cluster.get("dublin").body.decode() == STANDBY

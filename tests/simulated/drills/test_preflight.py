@@ -127,7 +127,9 @@ def test_a_missing_route_and_an_old_allow_list_must_each_be_accepted(new_cluster
 
 
 @pytest.mark.parametrize("lacking", [PAY, "shop.example.com"])
-def test_a_certificate_lacks_a_name_of_another_service(cluster, tmp_path, lacking):
+def test_a_dry_run_finds_a_certificate_that_lacks_a_name_of_another_service(
+    cluster, tmp_path, lacking
+):
     authority = Authority(tmp_path / "ca")
     cluster.file("gslb.yaml").update("probe", ca=str(authority.file))
     add_service(cluster, PAY, aliases=["shop.example.com"])
@@ -187,7 +189,7 @@ def test_the_standby_needs_capacity_for_its_own_and_the_moved_requests(cluster, 
     assert list(findings(cluster)) == expected
 
 
-def test_all_name_servers_are_in_the_drilled_region(new_cluster):
+def test_a_dry_run_finds_that_all_name_servers_are_in_the_drilled_region(new_cluster):
     cluster = two_sites(new_cluster, edge_count=1)
     start(cluster)
     assert list(findings(cluster)) == ["name-servers/example.com"]
@@ -219,7 +221,7 @@ def test_the_only_redis_is_in_the_drilled_region(cluster):
 
 
 @pytest.mark.parametrize(("file", "key"), [("gslb", f"services/{NEAREST}"), ("dublin", "")])
-def test_a_manual_failback_cannot_be_accepted(cluster, file, key):
+def test_a_live_drill_cannot_accept_a_manual_failback(cluster, file, key):
     cluster.file(f"{file}.yaml").update(key, failback="manual")
     start(cluster)
     done = cluster.gslb("drill", "dublin", "--live", "--accept", "manual-failback")
@@ -322,7 +324,7 @@ def test_the_listener_of_a_tcp_pool_that_a_service_names_is_public(new_cluster):
     assert "tcp/virginia/5001" in findings(cluster)
 
 
-def test_clients_that_have_nowhere_to_go(new_cluster):
+def test_a_dry_run_finds_clients_that_have_nowhere_to_go(new_cluster):
     cluster = new_cluster()
     add_service(cluster, PAY, regions=["virginia"])
     start(cluster)
@@ -341,7 +343,7 @@ def test_another_balancer_is_probed_but_its_routes_are_unknown(new_cluster):
     assert list(findings(cluster)) == [f"response/virginia/{NEAREST}"]
 
 
-def test_an_unhealthy_cluster_is_refused(new_cluster):
+def test_a_dry_run_refuses_an_unhealthy_cluster(new_cluster):
     cluster = new_cluster(store_count=2)
     alert_at_once(cluster, "store_unreachable")
     start(cluster)

@@ -14,6 +14,7 @@ from tests.simulation.programs import FiniteServer
 from tests.simulation.trace import NEAREST
 
 OUTAGE_S = 25  # an outage takes 10 s, and is then reported
+REFUSED_S = 12  # the refusal doesn't wait for that report
 RETURN_S = 400  # a quiet region keeps few requests, which take long to show that it is repaired
 REFUSAL = f"clients of {NEAREST} would be left with virginia, where their requests fail"
 WARNING = f"warning: virginia gets clients, and fails the requests for {NEAREST}"
@@ -146,15 +147,6 @@ def test_the_refusal_does_not_wait_for_the_duration_of_an_outage(new_cluster, sp
         cluster.wait(2)
 
 
-def test_the_errors_of_a_restart_refuse_a_drain_only_briefly(new_cluster):
-    cluster = serve(new_cluster)
-    fail(cluster, "virginia")
-    cluster.until(lambda: not may_drain(cluster), 8, poll_s=1)
-    fail(cluster, "virginia", 0)
-    cluster.wait(10)
-    assert may_drain(cluster)
-
-
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("networks", "error_share"), [(10, 0.05), (3, 1)], ids=["everyday errors", "strangers"]
@@ -167,22 +159,6 @@ def test_errors_that_are_no_outage_of_many_clients_refuse_nothing(
     for _ in range(20):
         cluster.wait(3)
         assert may_drain(cluster)
-
-
-def test_the_pool_of_a_single_path_may_be_drained(new_cluster):
-    def add_canary(cluster):
-        file = cluster.file("dublin.yaml")
-        file.add("balancer/pools/canary", {"servers": [f"{address('dublin-web-1')}:{HTTP_PORT}"]})
-        routes = [{"match": {"path": "/beta"}, "pool": "canary"}, {"match": {}, "pool": "web"}]
-        file.set("balancer/routes", routes)
-
-    cluster = serve(new_cluster, edit=add_canary)
-    fail(cluster, "virginia")
-    cluster.wait(OUTAGE_S)
-    assert run(cluster, "drain dublin/canray --dry-run")[0] == 2
-    assert run(cluster, "drain dublin/canary")[0] == 0
-    assert run(cluster, "drain dublin/web")[0] == 2
-    assert run(cluster, "drain dublin/web/dublin-web-?")[0] == 2
 
 
 @pytest.mark.long
@@ -239,35 +215,55 @@ def test_a_server_that_was_added_at_run_time_counts_as_usable(new_cluster):
     assert run(cluster, "drain dublin/web/extra")[0] == 2
 
 
-@pytest.mark.parametrize("region_count", [1, 2])
-def test_the_last_server_may_be_drained_unless_only_failing_regions_remain(
-    new_cluster, region_count
-):
-    cluster = serve(new_cluster, region_count=region_count)
-    if region_count == 1:
-        fail(cluster, "dublin")
-        cluster.wait(OUTAGE_S)
+def assert_last_server_may_be_drained(cluster):
     assert run(cluster, f"drain {WEB_1}")[0] == 0
     assert "No usable server is left in dublin/web" in run(cluster, f"drain {WEB_2} --dry-run")[1]
     assert run(cluster, f"drain {WEB_2}")[0] == 0
 
 
+def test_the_errors_of_a_restart_refuse_a_drain_only_briefly(new_cluster):
+    cluster = serve(new_cluster)
+    fail(cluster, "virginia")
+    cluster.until(lambda: not may_drain(cluster), 8, poll_s=1)
+    fail(cluster, "virginia", 0)
+    cluster.wait(10)
+    assert may_drain(cluster)
+    assert_last_server_may_be_drained(cluster)
+
+
+def test_the_last_server_of_the_only_region_may_be_drained_although_it_fails(new_cluster):
+    cluster = serve(new_cluster, region_count=1)
+    fail(cluster, "dublin")
+    cluster.wait(REFUSED_S)
+    assert_last_server_may_be_drained(cluster)
+
+
 @pytest.mark.parametrize("blue_weight", [0, 50])
-def test_the_old_pool_of_a_blue_green_deployment_may_be_emptied_during_an_outage(
+def test_during_an_outage_an_old_pool_and_that_of_a_single_path_may_be_emptied(
     new_cluster, blue_weight
 ):
-    def add_blue(cluster):
+    def add_pools(cluster):
         file = cluster.file("dublin.yaml")
         blue = {"id": "blue-1", "host": address("dublin-web-1"), "port": HTTP_PORT}
         file.add("balancer/pools/blue", {"servers": [blue]})
         split = {"web": 100 - blue_weight, "blue": blue_weight}
-        file.set("balancer/routes", [{"match": {}, "pools": split}])
+        file.add("balancer/pools/canary", {"servers": [f"{address('dublin-web-1')}:{HTTP_PORT}"]})
+        beta = {"match": {"path": "/beta"}, "pool": "canary"}
+        file.set("balancer/routes", [beta, {"match": {}, "pools": split}])
 
-    cluster = serve(new_cluster, edit=add_blue)
+    cluster = serve(new_cluster, edit=add_pools)
     fail(cluster, "virginia")
-    cluster.wait(OUTAGE_S)
-    exit_codes = [run(cluster, f"drain {one}")[0] for one in ("dublin/blue/blue-1", WEB_1, WEB_2)]
-    assert exit_codes == [0, 0, 2]
+    cluster.wait(REFUSED_S)
+    assert run(cluster, "drain dublin/canray --dry-run")[0] == 2
+    expected = {
+        "dublin/canary": 0,
+        "dublin/blue/blue-1": 0,
+        "dublin/web": 2,
+        "dublin/web/dublin-web-?": 2,
+        WEB_1: 0,
+        WEB_2: 2,
+    }
+    assert {target: run(cluster, f"drain {target}")[0] for target in expected} == expected
 
 
 def test_a_failing_region_may_be_taken_out_although_the_other_one_fails_too(new_cluster):
@@ -394,7 +390,7 @@ def test_the_clients_of_a_region_that_has_never_worked_are_no_scanners(
     assert run(cluster, f"override weight dublin {weight}")[0] == 0
     fail(cluster, "virginia")
     start_crowds(cluster, Crowd("virginia", 4, from_s=0, networks=20))
-    cluster.wait(OUTAGE_S)
+    cluster.wait(REFUSED_S)
     assert not may_drain(cluster)
 
 
@@ -427,7 +423,7 @@ def test_a_node_without_servers_refuses_a_drain_only_if_it_is_alone(new_cluster,
     configure(cluster)
     start(cluster)
     with cluster.partition("virginia-a", "virginia-web-1"):
-        cluster.wait(20)
+        cluster.wait(REFUSED_S)
         exit_code, _ = run(cluster, "drain dublin --dry-run", on="virginia-a")
     assert (exit_code == 0) == (nodes == 2)
 

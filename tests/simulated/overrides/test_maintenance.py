@@ -5,6 +5,7 @@ import re
 import shlex
 from pathlib import Path
 
+from gslb.control.cluster.members import DISCOVERY_S
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.maintenance.component import MaintenanceControl
 from gslb.control.overrides.maintenance.models import SERVICES_MAX
@@ -46,6 +47,13 @@ def new_pair(new_cluster, **service):
     return cluster
 
 
+def without_alerts(cluster):
+    """Start a cluster, without the wait after which its nodes raise all alerts."""
+    start(cluster)
+    cluster.wait(DISCOVERY_S)
+    return cluster
+
+
 def with_primary(new_cluster):
     return settle(configured(new_cluster, edge_count=1, store_count=1, service={"check": CHECK}))
 
@@ -70,6 +78,12 @@ def overrides(cluster):
     return [(one.action, one.target) for one in cluster.status().overrides]
 
 
+def explained(cluster, client, path="/"):
+    url = f"http://{NEAREST}{path}"
+    request = run_json(cluster, "explain", url, "--client", client)["request"]
+    return request["result"], request["status"]
+
+
 def keeps_its_clients(cluster, for_s):
     keeps(cluster, lambda: cluster.resolve() == ["dublin"] and shows_page(cluster), for_s)
 
@@ -91,6 +105,10 @@ def test_the_commands_of_the_guide_start_list_and_end_a_maintenance(new_cluster)
     assert "get the maintenance page" in cluster.status().impact.text
     assert cluster.metric(f'gslb_maintenance_responses_total{{service="{NEAREST}"}}', "dublin") == 1
     assert "an override is active" in cluster.gslb("drill", "--live", "dublin").output
+
+    assert explained(cluster, "10.0.8.1") == ("maintenance", 503)
+    assert explained(cluster, "10.0.7.1") == ("forwarded", None)
+    assert explained(cluster, "10.0.8.1", "/.well-known/acme-challenge/a") == ("forwarded", None)
 
     begin(cluster, "2h")
     assert "new schema" in cluster.output(*lists)
@@ -153,11 +171,15 @@ def test_without_redis_a_maintenance_lasts_until_the_servers_are_back(new_cluste
     cluster.until(lambda: not overrides(cluster) and cluster.get("dublin").status == 200, 15)
 
 
-def test_a_drain_ends_the_wait_for_a_region_without_servers(new_cluster):
-    cluster = settle(new_pair(new_cluster))
-    begin(cluster, "20s")
+def test_a_maintenance_waits_for_stopped_servers_until_their_region_is_drained(new_cluster):
+    cluster = without_alerts(new_pair(new_cluster))
+    begin(cluster, "8s")
     cluster.kill("dublin-web-1")
-    keeps_its_clients(cluster, 22)
+    # The last server of a pool stays up for some seconds, because it may be restarting.
+    keeps_its_clients(cluster, 4)
+    assert "pool web has no server in dublin" in refusal(cluster, NEAREST, "--end")
+    keeps_its_clients(cluster, DOWN_S)
+
     cluster.output("drain", "dublin")
     cluster.until(lambda: cluster.get("dublin").status == 200, 3)
     assert overrides(cluster) == [("drain", "dublin")]
@@ -181,7 +203,7 @@ def test_a_failing_check_is_excused_only_for_the_service_in_maintenance(new_clus
     cluster = new_pair(new_cluster, check=CHECK | {"path": "/ready"})
     other = {"regions": [*REGIONS], "check": CHECK | {"path": "/ready"}}
     cluster.file("gslb.yaml").update("services", **{API: other})
-    settle(cluster)
+    without_alerts(cluster)
     begin(cluster, "8s")
     cluster.servers["dublin-web-1"].statuses["/ready"] = 500
     keeps_its_clients(cluster, 12)
@@ -232,7 +254,7 @@ def test_what_cannot_show_a_page_is_refused_or_named(new_cluster):
     file.add("balancer/pools/mail", {"servers": [{"host": address("dublin-web-1"), "port": 80}]})
     listener = {"address": "0.0.0.0:2525", "tcp": "mail"}
     file.update("balancer", listen=[*file.get("balancer/listen"), listener])
-    settle(cluster)
+    without_alerts(cluster)
 
     for arguments, message in {
         (NEAREST, "mail.example.com", "--for", "1h"): "is a TCP service",
@@ -247,15 +269,9 @@ def test_what_cannot_show_a_page_is_refused_or_named(new_cluster):
     assert "warning: gslb's balancer doesn't run in virginia" in begin(cluster)
 
 
-def test_a_maintenance_is_refused_while_an_older_node_runs(new_cluster, monkeypatch):
-    """0.4.0 differs in that it doesn't send the shared value."""
-    cluster = settle(new_pair(new_cluster))
-    monkeypatch.setattr(MaintenanceControl, "report", lambda _: {})
-    cluster.wait(3)
-    assert "an older version of gslb runs on dublin/" in refusal(cluster, NEAREST, "--for", "1h")
-
-
-def test_the_overrides_that_an_older_node_reads_never_have_a_maintenance(new_cluster, monkeypatch):
+def test_an_older_node_never_reads_a_maintenance_and_none_begins_while_it_runs(
+    new_cluster, monkeypatch
+):
     """After a rollback, 0.4.0 would have a ticket for the unknown kind, and tombstones stay."""
     report, kinds = OverrideControl.report, set()
 
@@ -265,15 +281,19 @@ def test_the_overrides_that_an_older_node_reads_never_have_a_maintenance(new_clu
         return values
 
     monkeypatch.setattr(OverrideControl, "report", record)
-    cluster = settle(new_pair(new_cluster))
+    cluster = without_alerts(new_pair(new_cluster))
     cluster.output("override", "weight", "dublin", "50%")
     begin(cluster)
     cluster.output("maintenance", NEAREST, "--end")
     assert kinds == {"weight"}
 
+    monkeypatch.setattr(MaintenanceControl, "report", lambda _: {})  # 0.4.0 doesn't send it
+    cluster.wait(3)
+    assert "an older version of gslb runs on dublin/" in refusal(cluster, NEAREST, "--for", "1h")
+
 
 def test_the_page_does_not_wait_for_the_preview_of_a_large_cluster(new_cluster, monkeypatch):
-    cluster = settle(new_pair(new_cluster))
+    cluster = without_alerts(new_pair(new_cluster))
     in_thread, apply_maintenance = Plans.in_thread, OverrideControl.apply_maintenance
     applied_at = []
 
@@ -295,26 +315,12 @@ def test_the_page_does_not_wait_for_the_preview_of_a_large_cluster(new_cluster, 
     assert "This replaces" in begin(cluster)
 
 
-def test_explain_says_which_requests_get_the_page(new_cluster):
-    cluster = settle(new_pair(new_cluster))
-    begin(cluster, "1h", "--except", "10.0.7.0/24")
-
-    def explained(client, path="/"):
-        url = f"http://{NEAREST}{path}"
-        request = run_json(cluster, "explain", url, "--client", client)["request"]
-        return request["result"], request["status"]
-
-    assert explained("10.0.8.1") == ("maintenance", 503)
-    assert explained("10.0.7.1") == ("forwarded", None)
-    assert explained("10.0.8.1", "/.well-known/acme-challenge/a") == ("forwarded", None)
-
-
 def test_a_maintenance_works_up_to_its_limits_and_is_refused_beyond(new_cluster):
     cluster = new_pair(new_cluster)
     names = [f"site-{number}.example.com" for number in range(SERVICES_MAX)]
     services = {name: {"regions": [*REGIONS]} for name in names}
     cluster.file("gslb.yaml").update("services", **services)
-    settle(cluster)
+    without_alerts(cluster)
     one_more, *networks = (f"--except=2001:db8:{n:x}::/48" for n in range(EXCEPTED_MAX + 1))
     assert f"{EXCEPTED_MAX}" in refusal(cluster, NEAREST, "--for=1h", *networks, one_more)
     assert f"{SERVICES_MAX}" in refusal(cluster, NEAREST, *names, "--for=1h")
@@ -323,13 +329,3 @@ def test_a_maintenance_works_up_to_its_limits_and_is_refused_beyond(new_cluster)
     )
     assert shows_page(cluster, host=names[-1])
     assert "room for 0 more" in refusal(cluster, NEAREST, "--for=1h")
-
-
-def test_a_server_that_has_just_been_stopped_is_not_back(new_cluster):
-    """The last server of a pool stays up for some seconds, because it may be restarting."""
-    cluster = settle(new_pair(new_cluster))
-    begin(cluster, "8s")
-    cluster.kill("dublin-web-1")
-    keeps_its_clients(cluster, 4)
-    assert "pool web has no server in dublin" in refusal(cluster, NEAREST, "--end")
-    keeps_its_clients(cluster, DOWN_S)

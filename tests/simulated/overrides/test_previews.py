@@ -39,7 +39,7 @@ def serve(new_cluster, services, *crowds, servers=1):
     )
     start(cluster)
     start_crowds(cluster, *crowds)
-    cluster.wait(30)
+    cluster.wait(30 if crowds else 0)
     return cluster
 
 
@@ -71,7 +71,7 @@ def test_the_preview_of_a_server_says_how_many_clients_then_move(new_cluster, sp
     assert "move to dublin" in preview(cluster, target=target, action="auto")["summary"]
 
 
-def test_services_count_by_their_requests(new_cluster):
+def test_a_preview_weights_services_by_their_requests(new_cluster):
     standby = {"regions": ["virginia", "dublin"], "steering": ["failover"], "failback": "immediate"}
     services = {NEAREST: {}, API: {}, "a.example.com": standby, "b.example.com": standby}
     crowds = Crowd("dublin", 6, from_s=0), Crowd("dublin", 2, from_s=0, service=API)
@@ -94,7 +94,7 @@ def test_a_drain_names_the_services_that_have_no_other_region(new_cluster):
     assert text in cluster.output("drain", "dublin")
 
 
-def test_the_command_prints_the_words_of_the_api(cluster):
+def test_a_command_prints_the_words_of_its_preview_and_makes_that_change(cluster):
     change(cluster, target="dublin", action="up", reason="a test", author="ada")
     answer = preview(cluster, target="dublin", action="drain")
     assert answer["summary"].startswith("≈ ")
@@ -105,9 +105,8 @@ def test_the_command_prints_the_words_of_the_api(cluster):
     )
     output = cluster.output("drain", "dublin", "--dry-run")
     assert output.split() == " ".join([answer["summary"], *texts, answer["basis"]]).split()
+    change(cluster, target="dublin", action="auto")
 
-
-def test_the_command_of_a_preview_makes_that_change(cluster):
     reason = "it's $HOME; 50 %"
     for body, expected in (
         ({"action": "weight", "percent": 12.5}, [("weight:12.5", "dub*", "")]),
@@ -127,17 +126,17 @@ def test_the_command_of_a_preview_makes_that_change(cluster):
 def test_undo_restores_the_override_with_its_author_and_its_expiry_at_all_nodes(cluster):
     change(cluster, target=WEB_1, action="drain", reason="disk", author="ada", **{"for": "1h"})
     second = change(cluster, target=WEB_1, action="up", author="bob")
-    cluster.wait(60)
+    cluster.wait(7)
     change(cluster, target=WEB_1, action="auto", undo=second["change_id"], author="eve")
     cluster.wait(3)
     [restored] = cluster.api("/overrides", on="dublin")["overrides"]
     assert (restored["action"], restored["reason"]) == ("drain", "disk")
     assert restored["author"].endswith("ada")
-    assert restored["ends_in_s"] == pytest.approx(3600 - 63, abs=3)
+    assert restored["ends_in_s"] == pytest.approx(3600 - 10, abs=3)
     assert max(events(cluster), key=lambda one: one["at"])["author"].endswith("eve")
 
 
-def test_undo_leaves_a_later_change_alone(cluster):
+def test_undo_is_refused_after_a_later_change_or_by_a_safety_rule(cluster):
     first = change(cluster, target=WEB_1, action="drain")
     cluster.wait(3)
     change(cluster, on="dublin", target=WEB_1, action="down", reason="later")
@@ -147,8 +146,6 @@ def test_undo_leaves_a_later_change_alone(cluster):
             change(cluster, target=WEB_1, action="auto", undo=change_id)
     assert active(cluster) == [("down", WEB_1, "later")]
 
-
-def test_undo_obeys_the_safety_rules(cluster):
     change(cluster, target="dublin", action="drain")
     forced = change(cluster, target="dublin", action="up")
     change(cluster, target="virginia", action="drain")

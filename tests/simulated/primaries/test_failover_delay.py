@@ -113,7 +113,7 @@ def test_waiting_requests_move_with_the_hold_which_pages(new_cluster, victim, en
 
 
 @pytest.mark.parametrize("command", ["drain dublin", f"override force down {TARGET}"])
-def test_an_operator_need_not_wait(new_cluster, command):
+def test_an_operator_need_not_wait_for_the_failover_delay(new_cluster, command):
     cluster = started(new_cluster)
     cluster.kill("dublin-web-1")
     cluster.wait(8)
@@ -144,7 +144,7 @@ def test_reads_at_a_frozen_node_move_with_the_clients_but_writes_stay(new_cluste
 
 
 @pytest.mark.long
-def test_an_edge_that_starts_during_the_delay_waits_too(new_cluster):
+def test_an_edge_that_starts_during_the_failover_delay_waits_for_its_end(new_cluster):
     cluster = started(new_cluster)
     cluster.kill("dublin")
     cluster.wait(13)

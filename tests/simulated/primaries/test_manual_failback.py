@@ -41,13 +41,14 @@ from tests.simulation.trace import NEAREST
 
 SITES = ("edge-1", "redis", "dublin"), ("edge-2", "redis-2", "virginia")
 PROVEN_S = FAILOVER_S + SETTLED_S + 2  # the witness is asked only once a second
+ONE_EDGE = {"edge_count": 1, "store_count": 1}  # for tests of what a region does with its clients
 OTHER = "other.example.com"
 TARGET = f"{NEAREST}@dublin"
 KINDS = pytest.mark.parametrize("kind", ["own", "external"])
 
 
 def prepare(new_cluster, kind="own", *, of_service=False, store_count=2, delay="0s", **size):
-    cluster = new_cluster(edge_count=2, store_count=store_count, servers_per_region=1, **size)
+    cluster = new_cluster(**{"edge_count": 2} | size, store_count=store_count, servers_per_region=1)
     manual = {"failback": "manual"}
     configure(
         cluster, steering=["failover"], failover_delay=delay, **(manual if of_service else {})
@@ -168,7 +169,7 @@ def test_a_standby_that_recovers_takes_no_clients_from_the_next_one(new_cluster)
 
 
 def test_the_sessions_of_the_standby_return_with_the_failback(new_cluster):
-    cluster = prepare(new_cluster)
+    cluster = prepare(new_cluster, **ONE_EDGE)
     for region in cluster.topology.regions:
         cluster.file(f"{region}.yaml").update("balancer/pools/web", sticky={"by": "cookie"})
     start(cluster)
@@ -200,8 +201,14 @@ def test_the_standby_closes_its_connections_after_the_failback(new_cluster):
     assert b"Connection: close" in late.read_until(b"-web-1")
 
 
-def test_a_region_that_waits_still_pages_while_it_has_no_servers(new_cluster):
-    cluster = started(new_cluster)
+def test_a_region_that_waits_pages_while_it_has_no_servers_and_closes_tcp_connections(new_cluster):
+    cluster = prepare(new_cluster)
+    cluster.file("dublin.yaml").append("balancer/listen", {"address": "0.0.0.0:81", "tcp": "web"})
+    start(cluster)
+    cluster.wait(SPREAD_S)
+    url = f"http://{address('dublin-a')}:81/"
+    assert get(url).body == b"dublin-web-1"
+
     set_health(cluster, "dublin", 503)
     cluster.wait(20)
     # An edge that hears of the lost pool first also holds the service.
@@ -209,6 +216,12 @@ def test_a_region_that_waits_still_pages_while_it_has_no_servers(new_cluster):
     assert cluster.notified("region_down") == [("firing", "dublin")]
     assert "region_down" in dict(cluster.problems())
     assert "override_stale" not in dict(cluster.problems())
+
+    fail_over(cluster)
+    with pytest.raises(NoAnswer):
+        get(url)
+    cluster.output("undrain", "dublin")
+    assert cluster.until(lambda: get(url), 2 * SPREAD_S).body == b"dublin-web-1"
 
 
 @pytest.mark.long
@@ -276,25 +289,12 @@ def test_undrain_of_a_region_ends_the_waits_of_its_services(new_cluster):
     cluster.until(lambda: dns_regions(cluster) == PRIMARY, 2 * SPREAD_S)
 
 
-def test_a_region_that_waits_closes_new_tcp_connections(new_cluster):
-    cluster = prepare(new_cluster)
-    cluster.file("dublin.yaml").append("balancer/listen", {"address": "0.0.0.0:81", "tcp": "web"})
-    start(cluster)
-    url = f"http://{address('dublin-a')}:81/"
-    assert get(url).body == b"dublin-web-1"
-    fail_over(cluster)
-    with pytest.raises(NoAnswer):
-        get(url)
-    cluster.output("undrain", "dublin")
-    assert cluster.until(lambda: get(url), 2 * SPREAD_S).body == b"dublin-web-1"
-
-
 # An operator moves the clients
 
 
-def with_shops(new_cluster, *, has_other_service=False):
+def with_shops(new_cluster, *, has_other_service=False, **size):
     """Start a cluster with sticky sessions. The service OTHER has the default failback."""
-    cluster = prepare(new_cluster, of_service=True)
+    cluster = prepare(new_cluster, of_service=True, **size)
     if has_other_service:
         service = {
             "regions": cluster.topology.regions,
@@ -317,38 +317,43 @@ def writes_at(cluster, browser, host=NEAREST):
     return {request(cluster, region, "POST", **fields).body.decode() for region in regions}
 
 
-@pytest.mark.parametrize(
-    ("command", "has_other_service"),
-    [
-        pytest.param("drain dublin", False, marks=pytest.mark.rule(34)),
-        ("drain dublin", True),
-        (f"drain {TARGET}", True),
-        (f"override force down {TARGET}", True),
-        ("override weight dublin 0%", True),
-    ],
-)
-def test_sessions_and_websockets_move_with_the_other_clients(
-    new_cluster, command, has_other_service
-):
-    cluster = with_shops(new_cluster, has_other_service=has_other_service)
-    user, other_user = Browser(cluster), Browser(cluster, host=OTHER)
+def assert_sessions_move(cluster, command):
+    user = Browser(cluster)
     user.visit("dublin")
-    other_user.visit("dublin")
+    assert user.server == "dublin-web-1", command
     websocket = WebSocket(cluster, "dublin", user.cookie_header)
-
     cluster.output(*command.split())
     cluster.wait(SPREAD_S)
-    assert dns_regions(cluster) == STANDBY
-    assert writes_at(cluster, user) == {"virginia-web-1"}
-    assert websocket.wait_for_close() == 1012
+    assert set(dns_regions(cluster)) == {"virginia"}, command
+    assert writes_at(cluster, user) == {"virginia-web-1"}, command
+    assert websocket.wait_for_close() == 1012, command
     at_edge = request(cluster, "edge-1", Cookie=user.cookie_header)
-    assert at_edge.headers["x-gslb-region"] == "virginia"
-    if has_other_service:
-        assert writes_at(cluster, other_user, OTHER) == {"dublin-web-1"}
+    assert at_edge.headers["x-gslb-region"] == "virginia", command
+
+
+@pytest.mark.rule(34)
+def test_sessions_and_websockets_move_with_the_other_clients(new_cluster):
+    assert_sessions_move(with_shops(new_cluster), "drain dublin")
+
+
+def test_each_override_moves_only_the_sessions_of_a_service_with_a_manual_failback(new_cluster):
+    cluster = with_shops(new_cluster, has_other_service=True, **ONE_EDGE)
+    other_user = Browser(cluster, host=OTHER)
+    other_user.visit("dublin")
+    for command, opposite in {
+        "drain dublin": "undrain dublin",
+        f"drain {TARGET}": f"undrain {TARGET}",
+        f"override force down {TARGET}": f"undrain {TARGET}",
+        "override weight dublin 0%": "override weight dublin auto",
+    }.items():
+        cluster.wait(SPREAD_S)
+        assert_sessions_move(cluster, command)
+        assert writes_at(cluster, other_user, OTHER) == {"dublin-web-1"}, command
+        cluster.output(*opposite.split())
 
 
 def test_a_drain_says_that_sessions_move_and_does_not_wait_for_them(new_cluster):
-    cluster = with_shops(new_cluster)
+    cluster = with_shops(new_cluster, **ONE_EDGE)
     output = cluster.output("drain", "dublin", "--wait", "30s")
     assert f"{NEAREST}: sessions move at once, because the failback is manual" in output
     assert "will have to log in again" in output
@@ -356,7 +361,7 @@ def test_a_drain_says_that_sessions_move_and_does_not_wait_for_them(new_cluster)
 
 
 def test_a_drain_keeps_sessions_for_as_long_as_the_operator_allows(new_cluster):
-    cluster = with_shops(new_cluster)
+    cluster = with_shops(new_cluster, **ONE_EDGE)
     user = Browser(cluster)
     user.visit("dublin")
     websocket = WebSocket(cluster, "dublin", user.cookie_header)
@@ -371,7 +376,7 @@ def test_a_drain_keeps_sessions_for_as_long_as_the_operator_allows(new_cluster):
 
 @pytest.mark.parametrize("target", ["dublin", TARGET])
 def test_queued_writes_move_and_running_ones_finish(new_cluster, target):
-    cluster = prepare(new_cluster, of_service=True)
+    cluster = prepare(new_cluster, of_service=True, **ONE_EDGE)
     file = cluster.file("dublin.yaml")
     servers = [one | {"max_connections": 1} for one in file.get("balancer/pools/web/servers")]
     file.update("balancer/pools/web", servers=servers, queue={"timeout": "30s"})
@@ -390,7 +395,7 @@ def test_queued_writes_move_and_running_ones_finish(new_cluster, target):
 
 @pytest.mark.parametrize("target", ["dublin", TARGET])
 def test_tcp_clients_leave_when_all_services_have_moved(new_cluster, target):
-    cluster = prepare(new_cluster, of_service=True)
+    cluster = prepare(new_cluster, of_service=True, **ONE_EDGE)
     cluster.file("dublin.yaml").append("balancer/listen", {"address": "0.0.0.0:81", "tcp": "web"})
     start(cluster)
     url = f"http://{address('dublin-a')}:81/"
@@ -415,7 +420,7 @@ def kept_alive(cluster, **fields):
 
 
 def test_a_connection_with_a_login_writes_no_more_at_a_drained_region(new_cluster):
-    cluster = started(new_cluster, of_service=True)
+    cluster = started(new_cluster, of_service=True, **ONE_EDGE)
     connection = kept_alive(cluster, Authorization="NTLM TlRMTVNTUAAD")
     cluster.output("drain", "dublin")
     cluster.wait(SPREAD_S)
@@ -424,7 +429,7 @@ def test_a_connection_with_a_login_writes_no_more_at_a_drained_region(new_cluste
 
 
 def test_a_write_that_cannot_be_forwarded_is_refused(new_cluster):
-    cluster = prepare(new_cluster, of_service=True)
+    cluster = prepare(new_cluster, of_service=True, **ONE_EDGE)
     file = cluster.file("dublin.yaml")
     file.set("balancer/listen", [{"address": "0.0.0.0:80", "name": "public"}])
     file.set("balancer/routes", [{"match": {"listener": "public"}, "pool": "web"}])
@@ -439,12 +444,12 @@ def test_a_write_that_cannot_be_forwarded_is_refused(new_cluster):
 
 
 def test_a_drained_node_executes_no_write_after_a_restart_without_redis(new_cluster):
-    cluster = with_shops(new_cluster)
+    cluster = with_shops(new_cluster, **ONE_EDGE)
     user = Browser(cluster)
     user.visit("dublin")
     cluster.output("drain", "dublin")
     cluster.wait(SPREAD_S)
-    cluster.kill("dublin", "redis", "redis-2")
+    cluster.kill("dublin", "redis")
     cluster.start("dublin")
     first = cluster.until(lambda: user.send("dublin", "POST"), within_s=10, poll_s=0.02)
     assert first.body != b"dublin-web-1"
@@ -563,7 +568,7 @@ def test_at_the_first_start_the_primary_may_come_up_a_little_later(new_cluster):
     assert waiting(cluster) == []
 
 
-def test_an_edge_that_joins_before_any_region_is_up_waits_for_the_primary_too(new_cluster):
+def test_an_edge_that_joins_before_any_region_is_up_waits_for_the_primary(new_cluster):
     cluster = prepare(new_cluster)
     cluster.start("edge-1", "redis", "redis-2")
     cluster.wait(2 * RETURN_TOGETHER_S)

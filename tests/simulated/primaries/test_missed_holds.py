@@ -38,6 +38,8 @@ from tests.simulation.trace import NEAREST
 
 BOOT_S = 12
 AWAY_S = 2 * DELAY_S
+LONG_DELAY = {"failover_delay": "10s"}  # longer than a restart seems to take after a crash
+LONG_AWAY_S = 12
 long = pytest.mark.long
 
 
@@ -127,18 +129,24 @@ def test_a_primary_that_returns_after_the_standby_has_died_waits_for_the_operato
     assert waiting(cluster) == waiting(cluster, "virginia") == []
 
 
-@pytest.mark.parametrize("has_state", [True, False], ids=["restarted", "replaced"])
-def test_a_further_start_does_not_end_the_doubt(new_cluster, has_state):
-    cluster = started(new_cluster, has_witness=False)
+def test_the_doubt_outlasts_further_starts_and_spares_other_services(new_cluster):
+    other = "blog.example.com"  # it has no manual failback
+    services = {other: {"regions": ["dublin", "virginia"]}}
+    cluster = started(new_cluster, has_witness=False, other_services=services)
     with link_lost(cluster):
         with cluster.power_off("dublin"):
             cluster.wait(AWAY_S)
-        cluster.wait(BOOT_S)
-        cluster.kill("dublin")
-        if not has_state:
-            shutil.rmtree(cluster.nodes["dublin-a"].state_directory)
-        cluster.start("dublin")
         assert_dublins_site_refuses(cluster)
+        assert request(cluster, "dublin", "POST", Host=other).body == b"dublin-web-1"
+        assert cluster.resolve(other) == ["dublin"]
+
+        cluster.kill("virginia", "edge-2", "redis-2")  # nobody hears them anyway
+        for has_state in (True, False):
+            cluster.kill("dublin")
+            if not has_state:
+                shutil.rmtree(cluster.nodes["dublin-a"].state_directory)
+            cluster.start("dublin")
+            assert_dublins_site_refuses(cluster)
 
 
 def test_with_node_keys_another_regions_node_cannot_end_the_doubt(new_cluster):
@@ -168,24 +176,27 @@ def test_a_node_that_was_without_redis_does_not_vouch_before_it_has_listened(new
 def test_an_undrain_outlasts_a_restart_but_not_the_next_absence(new_cluster):
     """The nodes stay in doubt about a second service, whose primary is Virginia."""
     order = ["virginia", "dublin"]
-    other = {"regions": order, "steering": [{"failover": {"order": order}}], "failback": "manual"}
-    service = {"failover_delay": "25s"}
-    cluster = started(new_cluster, service=service, other_services={"blog.example.com": other})
+    other = {
+        "regions": order,
+        "steering": [{"failover": {"order": order}}],
+        "failback": "manual",
+    } | LONG_DELAY
+    cluster = started(new_cluster, service=LONG_DELAY, other_services={"blog.example.com": other})
     with cluster.power_off("virginia"):
         with cluster.power_off("dublin"):
-            cluster.wait(30)
+            cluster.wait(LONG_AWAY_S)
         cluster.wait(BOOT_S)
         cluster.output("undrain", "dublin")
-        cluster.wait(30)
+        cluster.wait(LONG_AWAY_S)
         cluster.kill("dublin")
         cluster.start("dublin")
         assert write(cluster).body == b"dublin-web-1"
         with cluster.power_off("dublin"):
-            cluster.wait(30)
+            cluster.wait(LONG_AWAY_S)
         assert_dublins_site_refuses(cluster)
 
 
-def test_tcp_clients_and_secondaries_do_not_get_the_primary_either(new_cluster):
+def test_tcp_clients_and_secondaries_do_not_get_a_primary_that_may_be_held(new_cluster):
     cluster = configured(new_cluster, has_witness=False)
     secondaries = [{"addresses": [address("clients")]}]
     cluster.file("gslb.yaml").update("zones/example.com", secondaries=secondaries)
@@ -283,17 +294,17 @@ def test_a_cluster_that_restarts_as_a_whole_needs_no_operator(new_cluster, has_w
     assert cluster.notified("service_down") == []
 
 
-@pytest.mark.parametrize("ending", ["stop", "kill"])
-@pytest.mark.parametrize("node", ["dublin", pytest.param("edge-1", marks=long)])
-def test_a_restart_within_the_failover_delay_needs_no_other_node(new_cluster, node, ending):
-    cluster = started(new_cluster, has_witness=False, service={"failover_delay": "25s"})
-    cluster.wait(30)
+@pytest.mark.parametrize("node", ["dublin", "edge-1"])
+def test_a_restart_within_the_failover_delay_needs_no_other_node(new_cluster, node):
+    cluster = started(new_cluster, has_witness=False, service=LONG_DELAY)
+    cluster.wait(LONG_AWAY_S)
     cluster.kill("redis", "redis-2")
-    cluster.wait(30 if ending == "kill" else 0)
-    getattr(cluster, ending)(node)
-    cluster.start(node)
-    assert write(cluster).body == b"dublin-web-1"
-    assert cluster.until(cluster.resolve, BOOT_S) == ["dublin"]
+    for end, after_s in ((cluster.stop, 0), (cluster.kill, LONG_AWAY_S)):
+        cluster.wait(after_s)
+        end(node)
+        cluster.start(node)
+        assert write(cluster).body == b"dublin-web-1"
+        assert cluster.until(cluster.resolve, BOOT_S) == ["dublin"]
 
 
 def test_a_crash_of_a_whole_host_is_no_absence_although_the_other_site_is_dead(new_cluster):
@@ -305,17 +316,18 @@ def test_a_crash_of_a_whole_host_is_no_absence_although_the_other_site_is_dead(n
         assert write(cluster).body == b"dublin-web-1"
 
 
-@pytest.mark.parametrize("is_drained", [False, True])
-def test_without_redis_and_witnesses_a_region_node_believes_the_probes(new_cluster, is_drained):
+def test_without_redis_and_witnesses_a_region_node_believes_the_probes(new_cluster):
     cluster = started(new_cluster, has_witness=False)
-    cluster.kill("redis", "redis-2", "dublin")
-    cluster.wait(AWAY_S)
-    if is_drained:
-        cluster.output("drain", "dublin", on="edge-2")  # edge-1 doesn't hear of it
-    cluster.start("dublin")
-    assert write(cluster).status == (503 if is_drained else 200)
-    cluster.wait(BOOT_S)
-    assert write(cluster).status == (503 if is_drained else 200)
+    cluster.kill("redis", "redis-2")
+    for is_drained in (False, True):
+        cluster.kill("dublin")
+        cluster.wait(AWAY_S)
+        if is_drained:
+            cluster.output("drain", "dublin", on="edge-2")  # edge-1 doesn't hear of it
+        cluster.start("dublin")
+        assert write(cluster).status == (503 if is_drained else 200)
+        cluster.wait(BOOT_S)
+        assert write(cluster).status == (503 if is_drained else 200)
     cluster.output("undrain", "dublin", on="edge-2")
     cluster.until(lambda: is_served_by(cluster, "dublin"), BOOT_S)
 
@@ -337,15 +349,3 @@ def test_a_standby_that_has_the_clients_returns_without_the_primarys_site(new_cl
             cluster.wait(AWAY_S)
         assert write(cluster, "virginia").body == b"virginia-web-1"
         assert cluster.until(lambda: cluster.resolve(edge="edge-2"), BOOT_S) == ["virginia"]
-
-
-def test_a_service_without_a_manual_failback_is_served_during_the_doubt(new_cluster):
-    other = "blog.example.com"
-    services = {other: {"regions": ["dublin", "virginia"]}}
-    cluster = started(new_cluster, has_witness=False, other_services=services)
-    with link_lost(cluster):
-        with cluster.power_off("dublin"):
-            cluster.wait(AWAY_S)
-        assert_dublins_site_refuses(cluster)
-        assert request(cluster, "dublin", "POST", Host=other).body == b"dublin-web-1"
-        assert cluster.resolve(other) == ["dublin"]

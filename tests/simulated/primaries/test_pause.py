@@ -7,6 +7,7 @@ import signal
 import pytest
 
 from gslb.admin.client import NodeRefused
+from gslb.control.cluster.members import DISCOVERY_S
 from gslb.control.health.traffic_monitor import COMPARE_S
 from gslb.runtime import clock as node_clock
 from tests.simulation.cluster import address
@@ -42,7 +43,13 @@ def cluster(new_cluster):
     return cluster
 
 
+def start_up(cluster):
+    start(cluster)
+    cluster.wait(DISCOVERY_S)
+
+
 def settle(cluster):
+    """Start the cluster, and wait until a fault would cause an alert at once."""
     alert_at_once(cluster, "no_leader", "several_leaders", "servers_down", "service_down")
     start(cluster)
     cluster.wait(STARTUP_S)
@@ -144,7 +151,7 @@ def test_switchovers_fail_no_request_and_page_nobody(cluster, design):
 def test_a_node_waits_some_time_for_its_standby(cluster, restart_s, wait_s):
     add_primary_pool(cluster, is_tcp=False)
     set_primary(cluster, "dublin")
-    settle(cluster)
+    start_up(cluster)
 
     def switch():
         send_request("dublin")
@@ -181,8 +188,11 @@ def test_the_command_runs_only_after_the_requests_in_flight(cluster):
     assert times_s[1] - times_s[0] == pytest.approx(2, abs=0.5)
 
 
-def test_force_does_not_skip_a_node_that_has_not_paused(cluster):
-    settle(cluster)
+def test_no_command_runs_without_a_check_for_until_moved_or_before_all_nodes_have_paused(cluster):
+    start_up(cluster)
+    [error] = pause(cluster, "--until-moved", during=pytest.fail, exit_code=1)["errors"]
+    assert error.startswith("--until-moved needs")
+
     with cluster.partition("dublin", "redis"):
         result = pause(cluster, "--force-after", "1s", during=pytest.fail, exit_code=1)
     assert result["errors"][0].startswith("dublin/a: no confirmation")
@@ -215,16 +225,10 @@ def test_a_pause_can_wait_for_a_switchover_that_its_command_only_starts(cluster,
     assert "the primary has not moved" in cluster.output("pause", NEAREST, "true")
 
 
-def test_waiting_for_a_switchover_needs_a_check_that_finds_the_primary(cluster):
-    settle(cluster)
-    [error] = pause(cluster, "--until-moved", during=pytest.fail, exit_code=1)["errors"]
-    assert error.startswith("--until-moved needs")
-
-
 def test_services_that_share_a_pool_are_named_and_can_be_paused_together(cluster):
     other = "api.example.com"
     cluster.file("gslb.yaml").update("services", **{other: {"regions": list(REGIONS)}})
-    settle(cluster)
+    start_up(cluster)
 
     def request_both():
         send_request("dublin")
@@ -242,7 +246,7 @@ def test_services_that_share_a_pool_are_named_and_can_be_paused_together(cluster
 def test_the_service_resumes_however_the_command_ends(cluster, tmp_path):
     add_primary_pool(cluster, is_tcp=True)
     set_primary(cluster, "nowhere")  # the database of another application is broken
-    settle(cluster)
+    start_up(cluster)
     broken = tmp_path / "broken"
     broken.touch(0o755)
     for command, exit_code in (["sh", "-c", "exit 7"], 7), (["missing"], 2), ([str(broken)], 2):
@@ -288,14 +292,14 @@ def test_a_region_that_dies_in_a_pause_loses_its_clients(cluster):
 
 
 def test_servers_that_die_in_a_pause_are_marked_down(cluster):
-    settle(cluster)
+    start_up(cluster)
     step(cluster, "pause")
     cluster.kill("dublin-web-1")
     cluster.until(lambda: cluster.resolve() == ["virginia"], within_s=8)
 
 
 def test_a_restart_while_the_command_runs_is_an_error(cluster):
-    settle(cluster)
+    start_up(cluster)
 
     def restart():
         cluster.kill("dublin")
@@ -332,7 +336,7 @@ def test_nothing_extends_an_abandoned_pause(cluster):
 
 def test_operators_cannot_end_the_pauses_of_each_other(new_cluster):
     cluster = new_cluster(edge_count=2, servers_per_region=1)
-    settle(cluster)
+    start_up(cluster)
     with cluster.partition("edge-2", "redis"):
         step(cluster, "pause")
         cluster.wait(SPREAD_S)
@@ -353,17 +357,17 @@ def test_operators_cannot_end_the_pauses_of_each_other(new_cluster):
     assert not is_paused(cluster)
 
 
-def test_an_external_balancer_must_be_skipped(cluster):
+def test_a_pause_must_leave_out_a_region_with_an_external_balancer(cluster):
     use_other_balancer(cluster, "virginia")
-    settle(cluster)
+    start_up(cluster)
     assert "virginia has an external load balancer" in pause(cluster, exit_code=2)
     assert not cluster.status().overrides  # the dry run has changed nothing
     pause(cluster, "--without", "virginia")
 
 
-def test_a_small_queue_causes_a_warning(cluster):
+def test_a_pause_warns_of_a_queue_that_may_be_too_small(cluster):
     cluster.file("dublin.yaml").update("balancer/pools/web", queue={"size": 10})
-    settle(cluster)
+    start_up(cluster)
     # The rate is reported every COMPARE_S, and needs time to reach the edge.
     for _ in range(int(2 * COMPARE_S / 0.25)):
         send_request("dublin")

@@ -7,6 +7,7 @@ import pytest
 
 from gslb.tools.demo.clients import NoAnswer
 from tests.simulation.cluster import address
+from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     configure,
     node_report,
@@ -14,6 +15,7 @@ from tests.simulation.helpers import (
     region_states,
     reload,
     start,
+    start_without_edge,
 )
 from tests.simulation.programs import HTTP_PORT
 from tests.simulation.trace import NEAREST
@@ -27,15 +29,22 @@ REPORT_S = 5.0
 TCP = {"address": "0.0.0.0:5432", "tcp": "web"}
 
 
-def run(new_cluster, *listeners):
-    """Start a cluster in which the only pool of dublin has a role, and FIRST is its primary."""
-    cluster = new_cluster(servers_per_region=3)
+def run(new_cluster, *listeners, is_alone=True):
+    """Start a cluster in which the only pool of dublin has a role, and FIRST is its primary.
+
+    Its node decides the roles by itself, so most tests leave out the edge, virginia and Redis.
+    """
+    cluster = new_cluster(servers_per_region=3, region_count=1 if is_alone else 2)
     configure(cluster)
     file = cluster.file("dublin.yaml")
     file.update(POOL, role="primary", health=CHECK)
     file.update("balancer", listen=[f"0.0.0.0:{HTTP_PORT}", *listeners])
     set_primaries(cluster, FIRST)
-    start(cluster)
+    if is_alone:
+        remove_redis(cluster)
+        start_without_edge(cluster)
+    else:
+        start(cluster)
     cluster.wait(CHANGE_S)
     return cluster
 
@@ -50,12 +59,14 @@ def states(cluster):
 
 
 def problems(cluster):
+    """Return what the edge shows, or else the node."""
     cluster.wait(REPORT_S)
-    return [rule for rule, _ in cluster.problems()]
+    on = "edge-1" if cluster.is_running("edge-1") else NODE
+    return [rule for rule, _ in cluster.problems(on)]
 
 
 def test_a_standby_is_no_fault_and_a_dead_one_is_a_ticket(new_cluster):
-    cluster = run(new_cluster)
+    cluster = run(new_cluster, is_alone=False)
     assert states(cluster) == ["up", "standby", "standby"]
     assert {cluster.get("dublin").body.decode() for _ in range(4)} == {FIRST}
     assert "standby" in cluster.output("servers", on=NODE)
@@ -91,7 +102,7 @@ def test_repeated_switchovers_stay_fast_and_are_not_flapping(new_cluster):
 @pytest.mark.parametrize("is_tcp", [False, True])
 def test_no_primary_or_several_are_reported_while_the_region_stays_up(new_cluster, is_tcp):
     listeners = [TCP] if is_tcp else []
-    cluster = run(new_cluster, *listeners)
+    cluster = run(new_cluster, *listeners, is_alone=False)
     for primaries, expected in [
         ((), ["no_leader"]),
         ((FIRST, SECOND), ["several_leaders"] if is_tcp else []),
@@ -135,7 +146,6 @@ def test_a_replaced_primary_stays_down_until_it_has_been_a_standby(new_cluster):
     assert serving(cluster) == {FIRST}
 
 
-@pytest.mark.long
 def test_a_node_that_crashes_remembers_which_server_was_dead(new_cluster):
     cluster = run(new_cluster, TCP)
     cluster.wait(60)  # from now on, nothing else makes the node save its state
@@ -191,7 +201,7 @@ def test_an_operator_can_choose_a_replaced_primary(new_cluster, state, server):
     cluster = replace_primary(run(new_cluster, TCP))
     assert serving(cluster) == {SECOND}
     key = list(node_status(cluster, NODE)["servers"])[server]
-    cluster.output("override", "force", state, f"dublin/{key}")
+    cluster.output("override", "force", state, f"dublin/{key}", on=NODE)
     assert serving(cluster) == {FIRST}
 
 
@@ -216,7 +226,7 @@ def test_an_operator_can_choose_between_two_primaries(new_cluster, command, serv
     cluster.wait(CHANGE_S)
     assert states(cluster) == ["down", "down", "standby"]
     key = list(node_status(cluster, NODE)["servers"])[server]
-    cluster.output(*command.split(), f"dublin/{key}")
+    cluster.output(*command.split(), f"dublin/{key}", on=NODE)
     assert serving(cluster) == {FIRST}
 
 
@@ -269,7 +279,6 @@ def test_a_write_is_aborted_only_if_its_server_has_lost_the_role(
     assert states(cluster)[0] != "up"
 
 
-@pytest.mark.long
 def test_a_successor_gets_clients_only_when_a_slow_disk_has_the_replaced_primary(new_cluster):
     cluster = run(new_cluster, TCP)
     cluster.nodes[NODE].host.write_s = 12

@@ -6,7 +6,7 @@ import contextlib
 import pytest
 
 from tests.simulation.cluster import RECEIVER, address
-from tests.simulation.helpers import configure, start
+from tests.simulation.helpers import configure, start_without_edge
 from tests.simulation.programs import HTTP_PORT
 
 NODES = "dublin-a", "dublin-b"
@@ -47,7 +47,7 @@ class Clients:
 
 @pytest.fixture
 def cluster(new_cluster):
-    cluster = new_cluster(servers_per_region=3, nodes_per_region=2)
+    cluster = new_cluster(servers_per_region=3, nodes_per_region=2, region_count=1)
     configure(cluster)
     servers = [
         {"id": name, "host": address(name), "port": HTTP_PORT} for name in (THIRD, FIRST, SECOND)
@@ -57,7 +57,8 @@ def cluster(new_cluster):
     file.add("balancer/pools/db", {"servers": servers, "health": health, "single_active": True})
     listen = [*file.get("balancer/listen"), {"address": "0.0.0.0:3306", "tcp": "db"}]
     file.update("balancer", listen=listen)
-    start(cluster)
+    start_without_edge(cluster)
+    cluster.wait(2)
     return cluster
 
 
@@ -73,14 +74,14 @@ def test_all_connections_move_when_a_server_fails_and_when_it_returns(cluster):
     assert any(closing in line for line in cluster.trace.log)
 
 
-def test_a_drain_moves_them_but_not_away_from_the_last_server(cluster):
+def test_a_drain_moves_connections_but_not_away_from_the_last_server(cluster):
     clients = Clients(cluster)
     for drained, active in ((FIRST, SECOND), (SECOND, THIRD), (THIRD, THIRD)):
         cluster.output("drain", f"dublin/db/{drained}", on="dublin-a")
         assert clients.servers_after(2) == {active}
 
 
-def test_they_leave_a_server_that_is_removed(cluster):
+def test_connections_leave_an_active_server_that_is_removed(cluster):
     clients = Clients(cluster)
     assert clients.servers_after(0) == {FIRST}
     file = cluster.file("dublin.yaml")

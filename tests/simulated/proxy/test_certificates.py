@@ -297,7 +297,7 @@ def test_the_ca_isnt_told_while_an_edge_answers_without_the_challenge(new_cluste
     assert len(ca.orders) == 1
 
 
-def test_lost_data_costs_no_order(new_cluster):
+def test_a_certificate_that_redis_and_the_edge_have_lost_is_not_ordered_again(new_cluster):
     cluster, ca = small(new_cluster)
     use_node_keys(cluster)
     cluster.start()

@@ -130,7 +130,7 @@ def test_the_primary_ends_nothing_when_nodes_start_or_its_standby_returns(new_cl
 
 
 @pytest.mark.long
-def test_it_can_be_switched_off(new_cluster):
+def test_without_close_on_failback_connections_stay_at_the_standby(new_cluster):
     cluster = started(new_cluster, close_on_failback=False)
     drain(cluster)
     clients = Clients(cluster)

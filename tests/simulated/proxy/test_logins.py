@@ -10,7 +10,6 @@ from tests.simulation.canaries import HARMLESS, apply, prepare, visit
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.helpers import (
     SERVERS_LOST_S,
-    STARTUP_S,
     alert_at_once,
     configure,
     dns_region,
@@ -53,7 +52,6 @@ def test_a_lost_sign_on_pool_fails_over_pages_and_admits_nobody(new_cluster, in_
     cluster = with_sign_on(new_cluster, in_service=in_service)
     alert_at_once(cluster, "servers_down", "region_down")
     start(cluster)
-    cluster.wait(STARTUP_S)
     assert serving_region(cluster, "dublin") == dns_region(cluster) == "dublin"
 
     cluster.kill("dublin-web-2")
@@ -85,7 +83,9 @@ def test_a_sign_on_pool_that_only_fails_its_requests_moves_the_clients(new_clust
 
 @pytest.mark.parametrize(("lost", "remaining"), [("dublin-web-1", "sso"), ("dublin-web-2", "web")])
 def test_the_open_routes_do_not_prevent_a_manual_failback(new_cluster, lost, remaining):
-    cluster = with_sign_on(new_cluster, steering=["failover"], failback="manual")
+    cluster = with_sign_on(
+        new_cluster, steering=["failover"], failback="manual", failover_delay="2s"
+    )
     # Another service keeps the region up.
     other = {"regions": list(REGIONS), "http": {"routes": [{"match": {}, "pool": "other"}]}}
     cluster.file("gslb.yaml").update("services", **{"other.example.com": other})
@@ -95,12 +95,12 @@ def test_the_open_routes_do_not_prevent_a_manual_failback(new_cluster, lost, rem
     start(cluster)
     assert serving_region(cluster, "dublin") == "dublin"
     cluster.kill(lost)
-    cluster.until(lambda: dns_region(cluster) == "virginia", within_s=90)
+    cluster.until(lambda: dns_region(cluster) == "virginia", within_s=30)
     assert dns_region(cluster, service="other.example.com") == "dublin"
 
 
 @pytest.mark.long
-def test_challenges_move_nobody_and_page_nobody(new_cluster):
+def test_login_challenges_move_nobody_and_page_nobody(new_cluster):
     cluster = with_sign_on(new_cluster, spillover="always")
     locate_crowds(cluster)
     alert_at_once(cluster, "error_rate", "latency")
@@ -115,15 +115,15 @@ def test_challenges_move_nobody_and_page_nobody(new_cluster):
     assert not cluster.problems()
 
 
-@pytest.mark.parametrize("status", [200, 401])
-def test_a_drill_reports_a_login_as_not_checked(new_cluster, status):
+def test_a_drill_reports_a_login_as_not_checked(new_cluster):
     cluster = with_sign_on(new_cluster)
-    for region in REGIONS:
-        cluster.servers[f"{region}-web-2"].status = status
     start(cluster)
-    result = json.loads(cluster.output("drill", "dublin", "--dry-run", "--json"))
-    assert f"{NEAREST}/ in virginia: it needs a login" in result["unchecked"][0]
-    assert not [text for text in result["checked"] if "serves" in text]
+    for status in (200, 401):
+        for region in REGIONS:
+            cluster.servers[f"{region}-web-2"].status = status
+        result = json.loads(cluster.output("drill", "dublin", "--dry-run", "--json"))
+        assert f"{NEAREST}/ in virginia: it needs a login" in result["unchecked"][0]
+        assert not [text for text in result["checked"] if "serves" in text]
 
 
 @pytest.mark.parametrize(("networks", "pages"), [(1, False), (10, True)])

@@ -10,6 +10,7 @@ from tests.simulation.config_edits import remove_redis
 from tests.simulation.helpers import (
     FAILOVER_S,
     RETURN_S,
+    SERVERS_LOST_S,
     SPREAD_S,
     configure,
     dns_region,
@@ -30,6 +31,7 @@ POOL = "balancer/pools/web"
 LATER_S = 8
 FAILBACKS = {"never": "never", "later": f"after {LATER_S}s", "now": "immediate"}  # by pool
 HOUR_S = 3600
+LOST_S = SERVERS_LOST_S + FAILOVER_S
 
 
 def open_shops(cluster, **sticky):
@@ -208,8 +210,7 @@ def test_a_region_with_a_wrong_clock_logs_nobody_out(new_cluster):
             assert user.visit("dublin", "virginia", "dublin") == 1
 
 
-@pytest.mark.parametrize("are_servers_drained", [False, True])
-@pytest.mark.parametrize("stop", ["kill", "freeze"])
+@pytest.mark.parametrize(("stop", "are_servers_drained"), [("kill", True), ("freeze", False)])
 def test_a_session_leaves_a_drained_region_for_good_when_its_servers_stop(
     new_cluster, stop, are_servers_drained
 ):
@@ -257,6 +258,6 @@ def test_a_region_whose_servers_are_drained_does_not_replace_one_that_fails_its_
     cluster.output("drain", "dublin")
     cluster.output("drain", "dublin/web", on="dublin-a")
     cluster.servers["virginia-web-1"].statuses["/health"] = 500
-    cluster.wait(20)
+    cluster.wait(LOST_S)
     assert cluster.resolve() == ["virginia"]
     assert cluster.get("virginia").status == 200

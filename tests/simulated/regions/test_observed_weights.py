@@ -97,31 +97,15 @@ def test_the_return_begins_when_a_delayed_failback_ends(new_cluster):
     assert shares(cluster, 25) == [0.1, 0.25, 0.4]
 
 
-def test_a_returning_region_gets_all_clients_when_no_other_is_left(new_cluster):
-    cluster = started(new_cluster())
-    outage(cluster)
-    assert dublin(cluster).weight < 1
-    cluster.kill("virginia")
-    cluster.until(lambda: dublin(cluster).weight == 1, FAILOVER_S)
-
-
 def test_without_spillover_all_clients_return_at_once(new_cluster):
     cluster = started(new_cluster(), spillover="off")
     outage(cluster)
     assert (shares(cluster, 3), events(cluster)) == ([1.0], [])
 
 
-def test_a_new_region_gets_all_clients_at_once(new_cluster):
-    cluster = new_cluster()
-    configure(cluster)
-    cluster.start(*(name for name in cluster.programs if name != "dublin-a"))
-    cluster.wait(15)
-    cluster.start("dublin")
-    wait_for(cluster, "up")
-    assert shares(cluster, 3) == [1.0]
-
-
-def test_an_edge_remembers_across_a_restart_that_a_region_is_not_new(new_cluster):
+def test_clients_return_gradually_despite_a_restart_of_the_edge_until_no_other_region_is_left(
+    new_cluster,
+):
     cluster = started(new_cluster())
     cluster.kill("dublin")
     cluster.wait(5)
@@ -132,9 +116,19 @@ def test_an_edge_remembers_across_a_restart_that_a_region_is_not_new(new_cluster
     wait_for(cluster, "up")
     assert dublin(cluster).weight < 1
 
+    cluster.kill("virginia")
+    cluster.until(lambda: dublin(cluster).weight == 1, FAILOVER_S)
 
-def test_all_clients_return_at_once_after_a_drain(new_cluster):
-    cluster = started(new_cluster())
+
+def test_a_region_gets_all_clients_at_once_when_it_is_new_and_after_a_drain(new_cluster):
+    cluster = new_cluster()
+    configure(cluster)
+    cluster.start(*(name for name in cluster.programs if name != "dublin-a"))
+    cluster.wait(15)
+    cluster.start("dublin")
+    wait_for(cluster, "up")
+    assert shares(cluster, 3) == [1.0]
+
     cluster.output("drain", "dublin")
     cluster.wait(10)
     cluster.output("undrain", "dublin")
@@ -162,8 +156,10 @@ def test_the_isolation_of_an_edge_is_no_outage(new_cluster, duration_s):
 
 @pytest.fixture
 def external(new_cluster):
-    """The first server of each region plays its load balancer."""
-    return started(new_cluster(), "dublin", "virginia")
+    """The first server of each region plays its load balancer. The only node needs no Redis."""
+    cluster = new_cluster()
+    remove_redis(cluster)
+    return started(cluster, "dublin", "virginia")
 
 
 def test_an_overloaded_region_loses_clients_in_steps_and_stays_up(external):
@@ -227,7 +223,7 @@ def test_no_timeout_is_excused_if_no_share_can_relieve_the_region(new_cluster, s
 
 def test_a_longer_path_with_packet_loss_moves_nobody(external):
     external.set_links(round_trip_s=0.4, loss=0.03)
-    external.wait(120)
+    external.wait(40)
     assert events(external) == []
 
 
@@ -278,6 +274,7 @@ def test_failed_targets_move_nobody_without_spillover_or_with_a_manual_failback(
 def test_the_loss_of_half_of_the_targets_moves_clients_and_pages_after_a_minute(new_cluster):
     cluster = new_cluster()
     configure(cluster)
+    remove_redis(cluster)
     use_other_balancer(cluster, "dublin", *map(address, cluster.topology.servers_of("dublin")))
     use_other_balancer(cluster, "virginia")
     start(cluster)

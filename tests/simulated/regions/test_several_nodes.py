@@ -28,8 +28,18 @@ ACTIVE_PASSIVE = {
 }
 
 
-def started(new_cluster, *, has_balancers=False, **service):
-    cluster = new_cluster(nodes_per_region=2, has_balancers=has_balancers)
+def prepare(new_cluster, **topology):
+    """Return a cluster in which only dublin has two nodes."""
+    cluster = new_cluster(nodes_per_region=2, **topology)
+    if "virginia-b" in cluster.nodes:
+        del cluster.nodes["virginia-b"], cluster.programs["virginia-b"]
+        file = cluster.file("virginia.yaml")
+        file.set("addresses", file.get("addresses")[:1])
+    return cluster
+
+
+def started(new_cluster, *, has_balancers=False, region_count=2, **service):
+    cluster = prepare(new_cluster, has_balancers=has_balancers, region_count=region_count)
     configure(cluster, **service)
     start(cluster)
     cluster.wait(6)  # until all nodes hear each other
@@ -86,7 +96,7 @@ def test_a_shared_address_gets_ten_seconds_to_move(new_cluster):
 
 @pytest.mark.parametrize(("grace_period", "allowed_s"), [("30s", 14.5), ("10ms", 4)])
 def test_a_shared_address_that_never_moves_fails_over(new_cluster, grace_period, allowed_s):
-    cluster = new_cluster(nodes_per_region=2, has_balancers=True)
+    cluster = prepare(new_cluster, has_balancers=True)
     cluster.file("gslb.yaml").update("probe", grace_period=grace_period)
     start(cluster)
     cluster.wait(6)
@@ -108,7 +118,7 @@ def test_a_failed_balancer_is_not_waited_for_while_all_nodes_are_heard(
 @pytest.mark.parametrize("has_balancers", [False, True])
 def test_the_loss_of_the_site_is_not_waited_for(new_cluster, has_balancers):
     sites = {"edge_sites": ("virginia",), "store_sites": ("virginia",)}
-    cluster = new_cluster(nodes_per_region=2, has_balancers=has_balancers, **sites)
+    cluster = prepare(new_cluster, has_balancers=has_balancers, **sites)
     start(cluster)
     cluster.wait(6)
     with cluster.power_off("dublin"):
@@ -138,7 +148,7 @@ def test_a_node_without_servers_leaves_its_clients_to_the_other(new_cluster, has
 
 
 def test_a_service_check_that_fails_first_waits_for_the_server_checks(new_cluster):
-    cluster = new_cluster(nodes_per_region=2, has_balancers=True)
+    cluster = prepare(new_cluster, has_balancers=True)
     configure(cluster, check={"type": "http", "interval": "200ms", "timeout": "400ms", "fall": 1})
     cluster.file("dublin.yaml").update("balancer/pools/web/health", interval="100ms", timeout="2s")
     start(cluster)
@@ -168,16 +178,6 @@ def test_nodes_forward_to_the_passive_region_when_neither_has_servers(new_cluste
     assert [(one.region, one.failures) for one in clients] == [("virginia", [])] * 2
 
 
-def test_a_node_without_servers_does_not_lower_the_traffic_weight(new_cluster):
-    cluster = started(new_cluster, spillover="always")
-
-    def weight():
-        return next(one.weight for one in cluster.status().regions if one.name == "dublin")
-
-    with cluster.partition("dublin-a", *SERVERS):
-        keeps(cluster, lambda: weight() == 1.0, 12)
-
-
 @pytest.mark.long
 def test_no_node_is_withdrawn_when_the_servers_fail_and_return(new_cluster):
     cluster = started(new_cluster)
@@ -200,7 +200,7 @@ def test_a_lost_check_does_not_end_the_drain_of_the_other_node(new_cluster):
 
 
 def with_local_servers(new_cluster, **service):
-    cluster = new_cluster(nodes_per_region=2)
+    cluster = prepare(new_cluster)
     configure(cluster, **service)
     local = [{"host": "127.0.0.1", "port": LocalServer.port}]
     cluster.file("dublin.yaml").set("balancer/pools/web/servers", local)
@@ -228,11 +228,18 @@ def test_the_passive_region_gets_requests_only_when_both_local_servers_stop(new_
     cluster.until(lambda: cluster.get("dublin-a").body.startswith(b"virginia"), within_s=wait_s)
 
 
-def test_a_node_that_is_forced_up_is_not_withdrawn(new_cluster):
-    cluster = started(new_cluster)
-    cluster.output("override", "force", "up", "dublin/a")
+def test_a_node_without_servers_lowers_no_traffic_weight_and_can_be_forced_up(new_cluster):
+    cluster = started(new_cluster, spillover="always")
+
+    def weight():
+        return next(one.weight for one in cluster.status().regions if one.name == "dublin")
+
     with cluster.partition("dublin-a", *SERVERS):
-        keeps(cluster, lambda: ready(cluster) == [200, 200], 12)
+        keeps(cluster, lambda: weight() == 1.0, 12)
+        assert ready(cluster) == [503, 200]
+        cluster.output("override", "force", "up", "dublin/a")
+        cluster.until(lambda: ready(cluster) == [200, 200], within_s=2)
+        keeps(cluster, lambda: ready(cluster) == [200, 200], 2)
 
 
 def test_the_nodes_of_a_drained_region_stay_ready_to_forward(new_cluster):
@@ -285,7 +292,7 @@ def test_a_drained_node_serves_late_clients_itself_and_is_not_idle(new_cluster):
 
 
 def test_a_drained_node_closes_connections_and_does_not_wait_for_websockets(new_cluster):
-    cluster = new_cluster(nodes_per_region=2)
+    cluster = prepare(new_cluster, region_count=1)
     configure(cluster)
     for name in SERVERS:
         cluster.add(name, Shop)
@@ -339,7 +346,8 @@ def test_a_node_stays_drained_until_it_runs_and_reaches_the_servers(new_cluster)
 
 
 def test_only_its_exact_name_drains_a_node(new_cluster):
-    cluster = new_cluster(nodes_per_region=2)
+    cluster = prepare(new_cluster, region_count=1)
+    configure(cluster)
     file = cluster.file("dublin.yaml")
     file.add("balancer/pools/b", file.get("balancer/pools/web"))
     start(cluster)
@@ -355,8 +363,8 @@ def test_only_its_exact_name_drains_a_node(new_cluster):
 # The status
 
 
-def test_a_stopped_standby_is_a_ticket(new_cluster):
-    cluster = started(new_cluster, has_balancers=True)
+def test_a_stopped_node_of_a_region_with_two_is_a_ticket(new_cluster):
+    cluster = started(new_cluster, has_balancers=True, region_count=1)
     cluster.wait(6)
     assert not cluster.problems()
     cluster.stop("dublin-b")
@@ -369,7 +377,8 @@ def test_a_stopped_standby_is_a_ticket(new_cluster):
 
 
 def test_a_node_that_was_removed_on_purpose_is_no_ticket(new_cluster):
-    cluster = new_cluster(nodes_per_region=2, has_balancers=True)
+    cluster = prepare(new_cluster, has_balancers=True, region_count=1)
+    configure(cluster)
     cluster.file("dublin.yaml").update("balancer", nodes=1)
     start(cluster)
     cluster.wait(12)
@@ -378,8 +387,9 @@ def test_a_node_that_was_removed_on_purpose_is_no_ticket(new_cluster):
     assert not cluster.problems()
 
 
-def test_a_standby_that_never_started_is_a_ticket(new_cluster):
-    cluster = new_cluster()
+def test_a_second_node_that_never_started_is_a_ticket(new_cluster):
+    cluster = new_cluster(region_count=1)
+    configure(cluster)
     cluster.file("dublin.yaml").update("balancer", nodes=2)
     start(cluster)
     cluster.until(lambda: cluster.problems() == {("node_missing", "dublin nodes")}, within_s=15)

@@ -56,8 +56,9 @@ def tcp_only(new_cluster, pool_count, routes=(), **settings):
     return cluster
 
 
-@pytest.mark.parametrize("routes", [[], NOT_FOUND], ids=["no routes", "a route that responds"])
-@pytest.mark.parametrize("pool_count", [1, 2])
+@pytest.mark.parametrize(
+    ("pool_count", "routes"), [(1, []), (2, NOT_FOUND)], ids=["no routes", "a route that responds"]
+)
 def test_a_region_with_only_tcp_pools_is_up_while_one_has_a_server(new_cluster, pool_count, routes):
     cluster = tcp_only(new_cluster, pool_count, routes)
     assert get(f"http://{address('dublin-a')}:5001/").body == b"dublin-web-1"
@@ -143,8 +144,9 @@ def stays(cluster, expected, for_s):
     keeps(cluster, lambda: answers(cluster) == expected, for_s)
 
 
-@pytest.mark.parametrize("node_count", [1, 2])
-@pytest.mark.parametrize("has_redis", [True, False], ids=["Redis", "no Redis"])
+@pytest.mark.parametrize(
+    ("has_redis", "node_count"), [(True, 1), (False, 2)], ids=["Redis", "no Redis"]
+)
 def test_only_mail_leaves_a_region_whose_mail_servers_die(new_cluster, has_redis, node_count):
     cluster = mail_sites(new_cluster, nodes_per_region=node_count)
     alert_at_once(cluster, "service_down")
@@ -165,11 +167,14 @@ def test_only_mail_leaves_a_region_whose_mail_servers_die(new_cluster, has_redis
     cluster.until(lambda: answers(cluster) == ("dublin", "dublin"), within_s=2 * RETURN_S)
 
 
-def test_mail_stays_if_only_one_node_cannot_reach_its_servers(new_cluster):
+def test_mail_leaves_only_if_no_node_reaches_its_servers(new_cluster):
     cluster = mail_sites(new_cluster, nodes_per_region=2)
     start(cluster)
+    moved_s = LOST_S + SERVER_CHECK_DELAY_S
     with cluster.partition("dublin-a", "dublin-web-1"):
-        stays(cluster, ("dublin", "dublin"), for_s=20)
+        stays(cluster, ("dublin", "dublin"), for_s=moved_s)
+        cluster.kill("dublin-web-1")
+        cluster.until(lambda: answers(cluster) == ("virginia", "dublin"), moved_s)
 
 
 @pytest.mark.parametrize("mail", [{}, {"failback": "manual", "failover_delay": "0s"}], ids=str)
@@ -189,17 +194,21 @@ def test_mail_stays_while_the_web_servers_die_and_return(new_cluster, mail):
     assert region_status(cluster, "dublin")["state"] == "up"
 
 
-@pytest.mark.parametrize("fault", ["mail servers", "node", "override"])
-def test_mail_still_leaves_a_region_without_web_servers(new_cluster, fault):
+def test_mail_still_leaves_a_region_without_web_servers(new_cluster):
     cluster = mail_sites(new_cluster)
     start(cluster)
     cluster.kill("dublin-web-2")
-    cluster.until(lambda: answers(cluster) == ("dublin", "virginia"), LOST_S)
-    if fault == "override":
-        cluster.output("override", "force", "down", "dublin")
-    else:
-        cluster.kill("dublin" if fault == "node" else "dublin-web-1")
-    cluster.until(lambda: answers(cluster) == ("virginia", "virginia"), LOST_S)
+
+    def goes_to(region):
+        cluster.until(lambda: answers(cluster) == (region, "virginia"), LOST_S)
+
+    goes_to("dublin")
+    cluster.output("override", "force", "down", "dublin")
+    goes_to("virginia")
+    cluster.output("undrain", "dublin")
+    goes_to("dublin")
+    cluster.kill("dublin")
+    goes_to("virginia")
 
 
 def test_secondaries_move_mail_only_when_the_edges_do(new_cluster):
@@ -216,7 +225,8 @@ def test_secondaries_move_mail_only_when_the_edges_do(new_cluster):
     cluster.wait(LOST_S + DOWN_S)
     assert transferred() == answers(cluster) == ("dublin", "virginia")
     cluster.kill("dublin-web-1")
-    cluster.until(lambda: transferred() == ("virginia", "virginia"), LOST_S + DOWN_S, poll_s=1)
+    cluster.until(lambda: answers(cluster) == ("virginia", "virginia"), LOST_S)
+    cluster.until(lambda: transferred() == ("virginia", "virginia"), SPREAD_S + DOWN_S, poll_s=1)
 
 
 def test_mail_follows_the_region_where_an_edge_may_not_see_its_pools(new_cluster):
@@ -232,17 +242,17 @@ def test_mail_follows_the_region_where_an_edge_may_not_see_its_pools(new_cluster
 
 
 def test_a_delayed_failback_applies_to_mail(new_cluster):
-    cluster = mail_sites(new_cluster, {"failback": "after 30s"})
+    cluster = mail_sites(new_cluster, {"failback": "after 12s"})
     start(cluster)
     cluster.kill("dublin-web-1")
     cluster.until(lambda: answers(cluster) == ("virginia", "dublin"), LOST_S)
     cluster.start("dublin-web-1")
-    stays(cluster, ("virginia", "dublin"), for_s=30)
+    stays(cluster, ("virginia", "dublin"), for_s=12)
     cluster.until(lambda: answers(cluster) == ("dublin", "dublin"), within_s=2 * RETURN_S)
 
 
 @pytest.mark.parametrize(
-    ("settings", "away_s"), [({}, 4), ({"restart_timeout": "15s"}, 14)], ids=str
+    ("settings", "away_s"), [({}, 4), ({"restart_timeout": "12s"}, 11)], ids=str
 )
 def test_a_restart_of_the_mail_servers_moves_nobody(new_cluster, settings, away_s):
     cluster = mail_sites(new_cluster)

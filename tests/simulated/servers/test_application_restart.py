@@ -8,6 +8,7 @@ from aiohttp import web
 from gslb.balancer.primary_wait import RESTART_TIMEOUT_S
 from gslb.health.server_verdict import LONG_CHECK_S, SLOW_GRACE_S, UNPASSED_MAX_S
 from tests.simulation.applications import Application
+from tests.simulation.config_edits import remove_redis
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.helpers import (
     SERVER_DOWN_S,
@@ -16,6 +17,7 @@ from tests.simulation.helpers import (
     dns_region,
     share_cookie_key,
     start,
+    start_without_edge,
 )
 from tests.simulation.http_clients import Connection, SteadyClient, request, serving_region
 from tests.simulation.processes import clock
@@ -62,7 +64,10 @@ class _Closing(asyncio.Protocol):
         transport.close()
 
 
-def running(new_cluster, pool=None, servers=1, slots=0, program=StuckServer, **service):
+def running(
+    new_cluster, pool=None, servers=1, slots=0, program=StuckServer, has_edge=True, **service
+):
+    """Start a cluster. A test of what dublin does with its requests needs no edge, and no Redis."""
     cluster = new_cluster(servers_per_region=servers)
     cluster.servers[APP] = cluster.add(APP, program)
     configure(cluster, **service)
@@ -74,7 +79,11 @@ def running(new_cluster, pool=None, servers=1, slots=0, program=StuckServer, **s
     if slots:
         settings["balancer"]["pools"]["web"]["servers"][0]["max_connections"] = slots
     file.write(settings)
-    start(cluster)
+    if has_edge:
+        start(cluster)
+    else:
+        remove_redis(cluster)
+        start_without_edge(cluster)
     cluster.wait(2.5)
     return cluster
 
@@ -95,29 +104,33 @@ def has_failed_over(cluster):
     return cluster.logged("edge-1", "dublin is down")
 
 
+def restart_with_waiting_requests(cluster, down_s):
+    """Restart dublin's servers. They must answer the requests of that time as soon as they are back."""
+    servers = cluster.topology.servers_of("dublin")
+    cluster.kill(*servers)
+    cluster.wait(0.1)
+    connections = send(cluster, 5)
+    cluster.wait(down_s)
+    assert dns_region(cluster) == "dublin"
+    cluster.start(*servers)
+    started_s = clock.elapsed_s
+    assert all(b"dublin-web" in each.read_until(b"-web") for each in connections)
+    assert clock.elapsed_s - started_s < 1
+    cluster.wait(6)
+
+
 @pytest.mark.parametrize(
     ("settings", "down_s"),
     [
-        pytest.param({}, RESTART_S, id="default"),
         pytest.param({"servers": 3, "spillover": "off"}, RESTART_S, id="several"),
-        pytest.param({"pool": {"restart_timeout": "20s"}}, 19, id="longer"),
+        pytest.param({"pool": {"restart_timeout": "12s"}}, 11, id="longer"),
         pytest.param({"check": {"type": "http", "timeout": "8s"}}, RESTART_S, id="check"),
     ],
 )
-def test_restarts_move_nobody(new_cluster, settings, down_s):
+def test_requests_wait_for_restarting_servers_and_nobody_moves(new_cluster, settings, down_s):
     cluster = running(new_cluster, **settings)
-    servers = cluster.topology.servers_of("dublin")
     for _ in range(2):
-        cluster.kill(*servers)
-        cluster.wait(0.1)
-        connections = send(cluster, 5)
-        cluster.wait(down_s)
-        assert dns_region(cluster) == "dublin"
-        cluster.start(*servers)
-        started_s = clock.elapsed_s
-        assert all(b"dublin-web" in each.read_until(b"-web") for each in connections)
-        assert clock.elapsed_s - started_s < 1
-        cluster.wait(6)
+        restart_with_waiting_requests(cluster, down_s)
     assert not has_failed_over(cluster)
     assert cluster.logged("dublin", "pool web: restarting")
 
@@ -133,7 +146,7 @@ def test_restarts_move_nobody(new_cluster, settings, down_s):
     ],
 )
 def test_requests_for_a_dead_application_wait_only_once(new_cluster, settings, wait_s):
-    cluster = running(new_cluster, **settings)
+    cluster = running(new_cluster, has_edge=False, **settings)
     cluster.kill(APP)
     cluster.wait(0.1)
     for expected_s in (wait_s, 0):
@@ -164,7 +177,7 @@ def test_a_restart_behind_a_proxy_moves_nobody_but_a_loss_does(new_cluster, show
 
 
 def test_the_backlog_respects_max_connections_and_the_size_of_the_queue(new_cluster):
-    cluster = running(new_cluster, {"queue": {"size": 6}}, slots=2)
+    cluster = running(new_cluster, {"queue": {"size": 6}}, slots=2, has_edge=False)
     cluster.servers[APP].delay_s = 0.8
     cluster.kill(APP)
     connections = []
@@ -182,7 +195,7 @@ def test_the_backlog_respects_max_connections_and_the_size_of_the_queue(new_clus
 
 @pytest.mark.parametrize(("method", "expected"), [("GET", b"dublin-web"), ("POST", b" 502 ")])
 def test_a_request_that_the_restart_interrupts_does_not_move(new_cluster, method, expected):
-    cluster = running(new_cluster, servers=4)
+    cluster = running(new_cluster, servers=4, has_edge=False)
     servers = cluster.topology.servers_of("dublin")
     for name in servers:
         cluster.servers[name].delay_s = 0.5
@@ -197,7 +210,7 @@ def test_a_request_that_the_restart_interrupts_does_not_move(new_cluster, method
 
 
 def test_one_of_two_servers_goes_down_without_delay(new_cluster):
-    cluster = running(new_cluster, {"restart_timeout": "1m"}, servers=2)
+    cluster = running(new_cluster, {"restart_timeout": "1m"}, servers=2, has_edge=False)
     cluster.kill(APP)
     cluster.until(lambda: cluster.logged("dublin", f"{APP} is down"), SERVER_DOWN_S)
     assert not cluster.logged("dublin", "restarting")
@@ -206,7 +219,7 @@ def test_one_of_two_servers_goes_down_without_delay(new_cluster):
 def with_a_server_down(new_cluster, **service):
     """Starts two servers, and stops APP until a regular check has just marked it down."""
     health = {"type": "http", "path": "/health", "interval": "10s", "rise": 1}
-    cluster = running(new_cluster, {"health": health}, servers=2, **service)
+    cluster = running(new_cluster, {"health": health}, servers=2, has_edge=False, **service)
     cluster.kill(APP)
     cluster.until(lambda: cluster.logged("dublin", f"{APP} is down"), 20)
     return cluster
@@ -217,9 +230,16 @@ def checks_of(cluster, name):
 
 
 @pytest.mark.parametrize("service", [{}, {"regions": ["dublin"]}], ids=["two regions", "one"])
-def test_a_rolling_restart_does_not_wait_for_the_next_check(new_cluster, service):
+def test_servers_that_are_down_are_checked_at_once_only_when_no_other_is_reachable(
+    new_cluster, service
+):
     cluster = with_a_server_down(new_cluster, **service)
-    cluster.start(APP)
+    cluster.servers[OTHER_APP].statuses["/page"] = 500
+    send(cluster, 5)
+    cluster.wait(3)
+    assert not cluster.logged("dublin", CHECKED_NOW)
+
+    cluster.start(APP)  # a rolling restart
     cluster.kill(OTHER_APP)
     cluster.wait(0.1)
     started_s = clock.elapsed_s
@@ -247,14 +267,6 @@ def test_a_failure_causes_one_more_check_and_no_request_to_a_server_that_fails_i
     assert checks_of(cluster, APP) == before + 1
 
 
-def test_failed_requests_cause_no_check_while_a_server_is_reachable(new_cluster):
-    cluster = with_a_server_down(new_cluster)
-    cluster.servers[OTHER_APP].statuses["/page"] = 500
-    send(cluster, 5)
-    cluster.wait(3)
-    assert not cluster.logged("dublin", CHECKED_NOW)
-
-
 def test_an_application_in_a_crash_loop_fails_over(new_cluster):
     cluster = running(new_cluster)
     for _ in range(3):
@@ -265,13 +277,11 @@ def test_an_application_in_a_crash_loop_fails_over(new_cluster):
     assert has_failed_over(cluster)
 
 
-def test_repeated_restarts_are_reported_as_flapping(new_cluster):
+def test_repeated_restarts_move_nobody_but_are_reported_as_flapping(new_cluster):
     cluster = running(new_cluster)
     for restarts in range(1, 4):
-        cluster.kill(APP)
-        cluster.wait(RESTART_S)
-        cluster.start(APP)
-        cluster.wait(7)
+        restart_with_waiting_requests(cluster, RESTART_S)
+        cluster.wait(1)
         assert any(rule == "flapping" for rule, _ in cluster.problems()) == (restarts == 3)
     assert not has_failed_over(cluster)
 

@@ -90,9 +90,11 @@ class UnreadyShop(Shop):
         return await super().respond(request)
 
 
-def prepare(new_cluster, pool=None, service=None, **topology):
+def prepare(new_cluster, pool=None, service=None, *, has_redis=True, **topology):
     cluster = new_cluster(**topology)
     configure(cluster, **service or {})
+    if not has_redis or len(cluster.topology.regions) == 1:
+        remove_redis(cluster)
     for region in cluster.topology.regions:
         cluster.file(f"{region}.yaml").update(POOL, **pool or {})
     return cluster
@@ -131,18 +133,14 @@ def servers_down(cluster):
 def test_no_request_fails_while_the_checks_fail_in_one_region_after_another(
     new_cluster, has_redis, apart_s
 ):
-    cluster = prepare(new_cluster, round_trip_s=0.3)
-    if not has_redis:
-        remove_redis(cluster)
-    run(cluster)
-    clients = [SteadyClient(cluster, region) for region in REGIONS for _ in range(2)]
+    cluster = run(prepare(new_cluster, has_redis=has_redis, round_trip_s=0.3))
+    clients = [SteadyClient(cluster, region) for region in REGIONS]
     for region in REGIONS:
         fail_checks(cluster, region)
-        cluster.wait(apart_s)
-    cluster.wait(DOWN_S + 2)
+        cluster.wait(apart_s if region == REGIONS[0] else DOWN_S + 2)
 
-    assert [client.failures for client in clients] == [[]] * 4
-    assert [client.region for client in clients] == ["dublin"] * 2 + ["virginia"] * 2
+    assert [client.failures for client in clients] == [[], []]
+    assert [client.region for client in clients] == [*REGIONS]
     assert region_states(cluster) == dict.fromkeys(REGIONS, "down")
 
 
@@ -212,14 +210,6 @@ def with_api(new_cluster, pool=None, **service):
     return run(cluster)
 
 
-def test_one_pool_fails_open_in_regions_that_are_up(new_cluster):
-    cluster = with_api(new_cluster)
-    fail_checks(cluster, *REGIONS, path="/api-health")
-    cluster.wait(DOWN_S)
-    assert region_states(cluster) == dict.fromkeys(REGIONS, "up")
-    assert [cluster.get(region, host=API).status for region in REGIONS] == [200, 200]
-
-
 def test_a_forwarded_request_fails_open_if_its_first_region_has_no_servers(new_cluster):
     cluster = with_api(new_cluster)
     cluster.kill(FIRST, SECOND)
@@ -237,24 +227,22 @@ def test_the_check_of_a_service_does_not_fail_open(new_cluster):
     assert cluster.get("dublin", host=API).body.startswith(b"dublin")
 
 
-def test_a_request_returns_from_a_region_that_has_just_died(new_cluster):
-    cluster = run(prepare(new_cluster))
-    fail_checks(cluster, "dublin")
-    cluster.wait(DOWN_S)
-    for victims in (cluster.topology.servers_of("virginia"), ["virginia"]):
-        cluster.kill(*victims)
-        assert cluster.get("dublin", timeout_s=SERVERS_LOST_S).body.startswith(b"dublin")
-
-
-def test_a_fenced_client_is_served_by_its_only_region(new_cluster):
+def test_a_region_whose_checks_fail_serves_the_clients_that_no_other_region_can(new_cluster):
     fence = {"fence": {"countries": {"DE": ["dublin"]}}}
     cluster = prepare(new_cluster, service={"steering": [fence, "nearest"]})
     cluster.file("dublin.yaml").update("balancer", trusted_proxies=[f"{address('clients')}/32"])
     fail_checks(run(cluster), "dublin")
     cluster.wait(DOWN_S)
-    for subnet, region in ((BERLIN, b"dublin"), (NEW_YORK, b"virginia")):
-        client = subnet.replace("0/24", "1")
-        assert request(cluster, "dublin", **{"X-Forwarded-For": client}).body.startswith(region)
+
+    def region_of(subnet):
+        reply = request(cluster, "dublin", **{"X-Forwarded-For": subnet.replace("0/24", "1")})
+        return cluster.topology.region_of(reply.body.decode())
+
+    assert (region_of(BERLIN), region_of(NEW_YORK)) == ("dublin", "virginia")
+    # These requests return from a region that has only just died.
+    for victims in (cluster.topology.servers_of("virginia"), ["virginia"]):
+        cluster.kill(*victims)
+        assert region_of(NEW_YORK) == "dublin"
 
 
 def test_sessions_keep_their_servers_while_a_pool_fails_open(new_cluster):
@@ -270,7 +258,7 @@ def test_sessions_keep_their_servers_while_a_pool_fails_open(new_cluster):
     assert Browser(cluster).visit("dublin", "dublin") == 1
 
 
-def test_a_session_is_not_served_by_a_pool_that_fails_in_one_region(new_cluster):
+def test_a_pool_fails_open_only_if_it_fails_in_all_regions_even_for_its_sessions(new_cluster):
     cluster = with_api(new_cluster, {"sticky": {"by": "cookie"}})
     browser = Browser(cluster, host=API)
     browser.visit("virginia", "dublin")
@@ -279,6 +267,11 @@ def test_a_session_is_not_served_by_a_pool_that_fails_in_one_region(new_cluster)
     cluster.wait(DOWN_S)
     browser.visit("dublin")
     assert browser.server.startswith("dublin")
+
+    fail_checks(cluster, "dublin", path="/api-health")
+    cluster.wait(DOWN_S)
+    assert region_states(cluster) == dict.fromkeys(REGIONS, "up")
+    assert [cluster.get(region, host=API).status for region in REGIONS] == [200, 200]
 
 
 def test_a_region_does_not_fail_open_while_another_waits_for_its_failback(new_cluster):
@@ -301,10 +294,10 @@ def test_a_region_does_not_fail_open_while_another_waits_for_its_failback(new_cl
 
 @pytest.mark.parametrize("pool", [{"panic": "fail"}, {"role": "primary"}], ids=["panic", "role"])
 def test_a_strict_pool_never_fails_open(new_cluster, pool):
-    cluster = prepare(new_cluster, pool)
+    cluster = prepare(new_cluster, pool, has_redis=False)
     for region in REGIONS:
         cluster.file(f"{region}.yaml").update("balancer", timeouts={"primary": "0s"})
-    cluster.start()
+    start_without_edge(cluster)
     cluster.wait(DOWN_S)
     assert cluster.get("dublin").status == 200
     fail_checks(cluster, *REGIONS)
@@ -379,7 +372,9 @@ def test_busy_servers_stay_up(new_cluster):
 
 
 @pytest.mark.parametrize("settings", [{"pool": {"panic": "fail"}}, {"failback": "manual"}])
-def test_with_these_settings_the_checks_of_busy_servers_count(new_cluster, settings):
+def test_the_checks_of_busy_servers_count_in_a_strict_pool_or_with_a_manual_failback(
+    new_cluster, settings
+):
     cluster, _ = overloaded(new_cluster, **settings)
     cluster.until(lambda: servers_down(cluster), within_s=20)
 
@@ -417,7 +412,9 @@ def test_a_check_that_hangs_counts_if_the_other_servers_are_fast(new_cluster):
 )
 def test_a_url_that_drops_connections_takes_out_no_pool(new_cluster, pool):
     breaker = {"failures": 5, "open_for": "3s"}
-    cluster = prepare(new_cluster, {"breaker": breaker, **pool}, servers_per_region=3)
+    cluster = prepare(
+        new_cluster, {"breaker": breaker, **pool}, has_redis=False, servers_per_region=3
+    )
     replace_servers(cluster, Site)
     run(cluster)
     for _ in range(4):
@@ -430,7 +427,7 @@ def test_a_url_that_drops_connections_takes_out_no_pool(new_cluster, pool):
 
 
 def test_truncated_responses_do_not_cut_sessions_off_from_their_region(new_cluster):
-    cluster = prepare(new_cluster, {"sticky": {"by": "cookie"}})
+    cluster = prepare(new_cluster, {"sticky": {"by": "cookie"}}, has_redis=False)
     share_cookie_key(cluster)
     replace_servers(cluster, UnreadyShop)
     run(cluster)

@@ -94,7 +94,7 @@ def test_our_own_timeouts_count_for_clients_that_keep_waiting(new_cluster, monke
 
 
 @pytest.mark.long
-def test_servers_that_fail_open_recover_too(new_cluster, monkeypatch):
+def test_overloaded_servers_that_fail_open_recover(new_cluster, monkeypatch):
     monkeypatch.setattr(server_verdict, "UNPASSED_MAX_S", 10)  # so that a short peak outlasts it
     cluster = with_peak(new_cluster, spillover="off")
     cluster.wait(62)
@@ -103,7 +103,7 @@ def test_servers_that_fail_open_recover_too(new_cluster, monkeypatch):
 
 
 @pytest.mark.long
-def test_it_can_be_turned_off(new_cluster):
+def test_load_shedding_can_be_turned_off(new_cluster):
     health = "balancer/pools/web/health"
     cluster = with_peak(new_cluster, edit=lambda file: file.update(health, shed_load=False))
     cluster.wait(25)

@@ -83,7 +83,7 @@ def test_an_edge_with_an_outdated_state_is_ready_when_it_knows_that_a_region_is_
         assert node_status(cluster, "edge-1")["regions"]["dublin"]["state"] == "down"
 
 
-def test_install_waits_for_the_same_reasons(cluster, resolver):
+def test_install_waits_for_what_readyz_lists(cluster, resolver):
     def install_waits_for():
         with cluster.on("dublin") as node:
             return _waiting_for(admin_url(node))

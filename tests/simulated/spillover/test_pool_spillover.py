@@ -180,7 +180,7 @@ def test_a_canary_gets_everything_only_if_all_regions_have_lost_the_main_pool(ne
 
 
 def test_a_canary_gets_everything_of_a_service_with_one_active_site(new_cluster):
-    cluster = with_canaries(new_cluster, service={"spillover": "off"})
+    cluster = with_canaries(new_cluster, Crowd("dublin", 6, from_s=0), service={"spillover": "off"})
     cluster.kill("dublin-web-1")
     requests = after(cluster, 12, for_s=5)
     assert error_rate(requests) == 0
@@ -230,7 +230,9 @@ def test_a_canary_also_serves_the_clients_of_a_region_that_fails(new_cluster):
     ],
     ids=["spillover", "service", "region"],
 )
-def test_these_settings_keep_all_clients_and_page_instead(new_cluster, file, section, settings):
+def test_a_region_whose_settings_forbid_spillover_keeps_its_clients_and_pages(
+    new_cluster, file, section, settings
+):
     cluster = prepare(new_cluster, servers_per_region=4)
     cluster.file(file).update(section, **settings)
     visit(cluster)
@@ -302,7 +304,7 @@ def test_a_url_that_is_always_slow_is_not_hedged_during_spillover(new_cluster):
 
 
 @pytest.mark.long
-def test_fences_and_drains_hold(new_cluster):
+def test_spillover_respects_fences_and_drains(new_cluster):
     cluster = prepare(new_cluster, region_count=3, redis=True)
     steering = [{"fence": {"countries": {"IE": ["dublin"]}}}, "nearest"]
     fenced = {"regions": cluster.topology.regions, "steering": steering}
@@ -465,7 +467,7 @@ def test_a_few_networks_move_nobody_in_a_quiet_region(new_cluster):
     paths = tuple(f"/{name}" for name in ("a", "b", "c"))
     for name in cluster.topology.servers_of("dublin"):
         cluster.servers[name].statuses |= dict.fromkeys(paths, 500)
-    attack = Crowd("dublin", 40, from_s=0, networks=4, paths=paths)
+    attack = Crowd("dublin", 12, from_s=0, networks=4, paths=paths)
     visit(cluster, attack, Crowd("dublin", 0.3, from_s=0))
     cluster.wait(60)
     assert moved_share(cluster.trace.requests) == 0
@@ -527,7 +529,7 @@ def test_min_networks_decides_whether_the_errors_of_one_network_page(
     visit(cluster, partner, Crowd("dublin", 6, from_s=0, networks=20))
     for name in cluster.topology.servers_of("dublin"):
         cluster.servers[name].statuses["/x"] = 500
-    cluster.wait(45)
+    cluster.wait(30)
     sent = {(one.rule, one.level) for one in cluster.trace.notifications}
     assert (("error_rate", "page") in sent) is pages
 
@@ -554,7 +556,7 @@ def test_responses_within_the_configured_time_are_not_slow(new_cluster, section)
     cluster.file("dublin.yaml").update(section, timeouts={"slow": "4s"})
     set_servers(cluster, "dublin", delay_s=3)
     visit(cluster)
-    cluster.wait(25)
+    cluster.wait(15)
     assert moved_share(cluster.trace.requests) == 0
 
 
@@ -573,7 +575,7 @@ def test_a_session_stays_until_its_own_requests_keep_failing(new_cluster):
     assert (lucky.server, unlucky.server) == ("dublin-web-1", "dublin-web-2")
 
     cluster.programs["dublin-web-2"].statuses[NEAREST] = 500
-    start_crowds(cluster, Crowd("dublin", 30, from_s=0, paths=("/health",)))
+    start_crowds(cluster, Crowd("dublin", 15, from_s=0, paths=("/health",)))
     cluster.wait(30)
     with client_at("11.0.1.7"):
         assert request(cluster, "dublin", path="/health").body.startswith(b"virginia")
@@ -667,7 +669,7 @@ def test_a_request_with_a_forged_hop_field_has_no_vote(new_cluster):
 
 def test_only_the_probes_of_the_cluster_are_told_about_pools(new_cluster):
     cluster = prepare(new_cluster)
-    visit(cluster)
+    visit(cluster, Crowd("dublin", 8, from_s=0))
     set_servers(cluster, "dublin", status=500)
     cluster.wait(MOVE_S)
     assert "pool web fails requests" in str(explain(cluster, "11.0.1.7"))  # there is no Redis

@@ -8,10 +8,11 @@ from tests.simulation.trace import NEAREST
 
 
 def start_with_ipv6_in(new_cluster, region, **service):
-    cluster = new_cluster(edge_count=2, region_count=2, servers_per_region=1, is_dual_stack=True)
+    cluster = new_cluster(region_count=2, servers_per_region=1, is_dual_stack=True)
     own = {name: [address(f"{name}-a")] for name in cluster.topology.regions}
     own[region].append(ipv6_address(f"{region}-a"))
     cluster.file("gslb.yaml").update(f"services/{NEAREST}", addresses=own, **service)
+    cluster.file("gslb.yaml").update("probe", rise=2)
     cluster.start()
     cluster.wait_ready()
     return cluster
@@ -22,7 +23,9 @@ def answers(cluster):
 
 
 def test_the_ipv6_address_of_a_standby_is_answered_only_while_it_serves(new_cluster):
-    cluster = start_with_ipv6_in(new_cluster, "virginia", steering=["failover"])
+    cluster = start_with_ipv6_in(
+        new_cluster, "virginia", steering=["failover"], failback="immediate"
+    )
     assert answers(cluster) == (["dublin"], [])
     with cluster.firewall("dublin"):
         cluster.until(lambda: answers(cluster) == (["virginia"], ["virginia"]), 20)

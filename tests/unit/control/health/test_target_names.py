@@ -65,6 +65,12 @@ def test_addresses_that_lead_nowhere_are_left_out(monitor, url, usable):
     assert made.names.addresses(region("eu", url)) == RegionAddresses(usable, (), 30)
 
 
+def test_link_local_addresses_are_left_out_in_any_spelling(monitor):
+    found = {"ipv4": ("169.254.0.9", "192.0.2.1"), "ipv6": ("::ffff:169.254.0.9", "fe80::9")}
+    made = monitor(region("eu"), **found)
+    assert made.names.addresses(region("eu")) == RegionAddresses(("192.0.2.1",), (), 30)
+
+
 @pytest.mark.parametrize(
     ("problem", "eu", "us", "answered"),
     [
