@@ -467,7 +467,7 @@ def test_a_few_networks_move_nobody_in_a_quiet_region(new_cluster):
     paths = tuple(f"/{name}" for name in ("a", "b", "c"))
     for name in cluster.topology.servers_of("dublin"):
         cluster.servers[name].statuses |= dict.fromkeys(paths, 500)
-    attack = Crowd("dublin", 12, from_s=0, networks=4, paths=paths)
+    attack = Crowd("dublin", 40, from_s=0, networks=4, paths=paths)
     visit(cluster, attack, Crowd("dublin", 0.3, from_s=0))
     cluster.wait(60)
     assert moved_share(cluster.trace.requests) == 0
