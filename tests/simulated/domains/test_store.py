@@ -15,7 +15,7 @@ from gslb.control.cluster.sync.outbox import Outbox
 from gslb.control.domains.issuing.component import DomainIssuer
 from gslb.control.domains.progress import DomainProgress
 from gslb.control.domains.store import key_transfer, replication, sync
-from gslb.control.domains.store.reports import KEY_PAGE
+from gslb.control.domains.store.reports import KEY_PAGE, KEYS
 from gslb.errors import ChangeRefused
 from gslb.runtime.component import Component
 from tests.simulation.bundles import apply_command, during_apply, phase_at, use_bundles
@@ -221,6 +221,20 @@ def test_a_node_serves_after_a_while_if_its_certificates_never_arrive(new_cluste
     assert node_status(cluster, "virginia")["draining"]
     cluster.until(lambda: not node_status(cluster, "virginia")["draining"], 3)
     assert cluster.logged("virginia-a", "not all domains have arrived")
+
+
+def test_a_node_that_has_kept_its_domains_does_not_drain_for_a_new_one(new_cluster, monkeypatch):
+    cluster = started(new_cluster)
+    add(cluster, SHOP)
+    cluster.wait_ready()
+    cluster.wait(2)
+    cluster.stop("virginia")
+    add(cluster, BLOG)
+    withhold(monkeypatch, "edge-1", KEYS.name)  # as if its disk were slow
+    cluster.start("virginia")
+    cluster.wait(6)
+    assert "the domains of customers" in waiting_for(cluster, "virginia")
+    assert not node_status(cluster, "virginia")["draining"]
 
 
 def test_the_only_edge_gets_its_domains_back_from_the_regions(new_cluster):

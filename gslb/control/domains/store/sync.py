@@ -48,7 +48,8 @@ class DomainSync:
 
     Attributes:
         is_starting: Whether it still waits to hear and to fetch what the others have.
-        starts_incomplete: Whether it does, and knows that it lacks something.
+        starts_incomplete: Whether it does, has started without any domain, and knows that it lacks
+            some. One that has kept its domains serves, since a drain affects all services.
     """
 
     def __init__(
@@ -62,6 +63,7 @@ class DomainSync:
     ) -> None:
         self.is_starting = waits
         self.starts_incomplete = False
+        self._was_empty = not storage.table.domains
         self._context = context
         self._members = members
         self._table = table = storage.table
@@ -188,7 +190,7 @@ class DomainSync:
         is_lacking = bool(self._entries.unread() if self._awaited is None else self._awaited)
         limit_s = CATCH_UP_MAX_S if is_lacking or self._is_announced(now) else DISCOVERY_S
         self.is_starting = self._awaited != [] and waited_s < limit_s
-        self.starts_incomplete = self.is_starting and is_lacking
+        self.starts_incomplete = self.is_starting and is_lacking and self._was_empty
         if is_lacking and not self.is_starting:
             log.warning("not all domains have arrived within %g s: serving the others", limit_s)
 
