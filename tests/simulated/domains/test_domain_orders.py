@@ -9,6 +9,7 @@ from gslb.control.certificates.acme.models import OrderError, OrderProgress, Ren
 from tests.simulation.certificate_authority import DAY_S, served_serial, use_automatic_certificates
 from tests.simulation.cluster import address
 from tests.simulation.customer_dns import CustomerDns
+from tests.simulation.helpers import reload
 from tests.simulation.trace import NEAREST
 
 OTHER = "other.example.com"
@@ -230,3 +231,40 @@ def test_faults_of_ours_are_one_problem_and_a_customer_who_has_left_is_none(new_
     problems = cluster.until(lambda: certificate_problems(cluster), 5, poll_s=1)
     assert "the resolvers can't look up" in problems["domain orders"].text
     assert shown(cluster, SHOP) == "active: "
+
+
+def test_a_limit_that_a_domain_meets_delays_none_of_the_clusters_own_names(new_cluster):
+    cluster, ca = started(new_cluster)
+    ca.refusals[BLOG] = OrderError("quota exceeded", DAY_S, is_temporary=True, kind="rateLimited")
+    add_with_cname(cluster, ca, BLOG)
+    until_shown(cluster, BLOG, "ordering: it is queued")
+    cluster.file("gslb.yaml").add(f"services/{OTHER}", {"regions": ["dublin"]})
+    reload(cluster)
+    cluster.until(lambda: ca.orders_for(OTHER), 10, poll_s=1)
+
+
+def test_certificates_that_the_ca_cannot_validate_page_only_if_that_is_so_for_all(new_cluster):
+    async def elsewhere(name):  # as with DNS that depends on the continent
+        return [ca.dns.host.address]
+
+    cluster, ca = started(new_cluster)
+    add_with_cname(cluster, ca, SHOP, BLOG, WIKI)
+    for name in (SHOP, BLOG, WIKI):
+        until_shown(cluster, name, "active")
+    ca.dns.addresses_everywhere = elsewhere
+    for name in (BLOG, WIKI):
+        ca.dns.records[name, "CNAME"] = ["elsewhere.example"]
+    ca.skip(85 * DAY_S)
+    add(cluster, SHOP, BLOG, WIKI)
+    until_shown(cluster, SHOP, "didn't reach the service")
+    cluster.until(lambda: len(ca.orders_for()) == 2 and ca.orders_for()[-1].serial, 20, poll_s=1)
+    cluster.wait(2)
+    assert not certificate_problems(cluster).keys() & {"domain orders", "domain renewals"}
+
+    add_with_cname(cluster, ca, BLOG, WIKI)
+    for name in (BLOG, WIKI):
+        until_shown(cluster, name, "didn't reach the service")
+    cluster.wait(2)
+    problems = certificate_problems(cluster)
+    assert "is port 80 open" in problems["domain orders"].text
+    assert problems["domain renewals"].level == "page"

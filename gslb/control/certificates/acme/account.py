@@ -85,7 +85,8 @@ class CaAccount:
         source: See CertificateChain.
         outage: Of the CA.
         refusal: Of the account.
-        limited_until_s: Until when the CA accepts no orders of the account, in Unix time.
+        limited_until_s: Until when the CA seems to accept no orders of the account, in Unix time.
+            Only domains wait for that. The cluster's own names are few, and may be exempt.
         is_needed: Whether one of the cluster's own names is about to be ordered.
     """
 
@@ -115,19 +116,13 @@ class CaAccount:
 
     def _restore(self, document: JsonObject) -> None:
         saved = from_json(SavedOrders, document)
-        self.limited_until_s = from_json(int, document.get("limited_until_s", 0))
         self.key = saved.account_key
         self.settings = saved.settings
         self.saved = document
 
     def save(self, changes: JsonObject) -> None:
         """Change some keys of the state file. The next call to the CA waits for the disk."""
-        own = {
-            "account_key": self.key,
-            "settings": self.settings,
-            "limited_until_s": self.limited_until_s,
-        }
-        self.saved = self.saved | changes | own
+        self.saved = self.saved | changes | {"account_key": self.key, "settings": self.settings}
         self._context.directory.save("acme", self.saved)
 
     def configure(self) -> bool:
@@ -165,10 +160,7 @@ class CaAccount:
     def pause_s(self, now: float) -> float:
         """Return how long this edge must wait before its next order."""
         resumes_at = max(self.outage.until, self.refusal.until, self._poller.quiet_until)
-        limited_s = self.limited_until_s - self._context.unix_s()
-        if limited_s > schedule.ACCOUNT_LIMIT_MAX_S + 1:  # it was set with a wrong clock
-            limited_s = 0.0
-        return max(resumes_at - now, limited_s, 0.0)
+        return max(resumes_at - now, 0.0)
 
     def record_outage(self, error: OrderError) -> None:
         if str(error) not in {self.outage.error, self.refusal.error}:
@@ -243,7 +235,6 @@ class CaAccount:
             self._session = None  # the CA may have forgotten the account
             if pause_s := schedule.account_limit_s(error, request.name):
                 self.limited_until_s = math.ceil(self._context.unix_s() + pause_s)
-                self.save({})
             raise
         results["issued"] += 1
         self.end_outage()

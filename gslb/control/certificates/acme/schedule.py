@@ -129,7 +129,7 @@ def account_pause_s(failures: int, retry_after_s: float) -> float:
 
 
 def account_limit_s(error: OrderError, name: str) -> float:
-    """Return how long an order's failure pauses all orders of the account; 0 if it doesn't.
+    """Return how long an order's failure pauses the orders of all domains; 0 if it doesn't.
 
     ACME has one type of error for all limits, so only the CA's explanation tells them apart. That
     of a limit on a name has the name or its domain, or speaks of the "exact set" of names (Boulder's

@@ -8,7 +8,7 @@ from gslb.common.text import counted
 from gslb.control.certificates.acme.problems import TICKET_SHARE, is_urgent
 from gslb.control.certificates.problems import describe_expiry
 from gslb.control.domains.models import Domain
-from gslb.control.domains.progress import QUEUED, DomainProgress, DomainState, state_of
+from gslb.control.domains.progress import OTHER, QUEUED, DomainProgress, DomainState, state_of
 from gslb.model.problems import Problem, Subject
 
 CONFLICT = "conflict"  # as a state in the metric
@@ -32,12 +32,20 @@ class DomainCensus:
     first: tuple[float, str] | None = None
     pages: bool = False
 
-    def add(self, domain: Domain, progress: DomainProgress, unix_s: float) -> None:
-        """Count a domain that doesn't conflict with the configuration."""
+    def add(
+        self, domain: Domain, progress: DomainProgress, unix_s: float, *, is_unreached: bool = False
+    ) -> None:
+        """Count a domain that doesn't conflict with the configuration.
+
+        If the CA refuses its name, the cause is taken to be the customer's, even if our check has
+        passed. But not if its service `is_unreached` for other customers, too.
+        """
         self.states[domain.service, state_of(domain, progress, unix_s)[0]] += 1
         self.pending[domain.service, progress.pending] += 1
         certificate = domain.certificate
         if certificate is None or progress.pending is DomainState.WAITING:
+            return
+        if progress.pending is DomainState.FAILED and progress.delay != OTHER and not is_unreached:
             return
         left_s = certificate.expires - unix_s
         if left_s <= 0 and progress.delay == QUEUED:  # it has expired while its customer was away

@@ -201,7 +201,9 @@ class DomainIssuer(Component):
         self._unswept = self._unswept or list(self._store.domains)
         for name in self._unswept[-SWEPT_PER_TICK:]:
             if domain := self._served(name):
-                self._next_census.add(domain, self._store.progress(name), unix_s)
+                progress = self._store.progress(name)
+                is_unreached = self._orders.is_unreached(domain.service)
+                self._next_census.add(domain, progress, unix_s, is_unreached=is_unreached)
                 if self._is_acting and self._needs_check(domain, unix_s):
                     self._plan(domain, *self._first_check(domain, unix_s))
             elif domain := self._store.domains.get(name):
@@ -331,8 +333,12 @@ class DomainIssuer(Component):
     def _ordering(self) -> list[str]:
         return [name for name, job in self._jobs.items() if isinstance(job.kind, OrderRank)]
 
+    def _is_paused(self, now: float) -> bool:
+        is_limited = self._context.unix_s() < self._orders.ledger.limited_until_s
+        return is_limited or self._account.pause_s(now) > 0
+
     def _start_orders(self, now: float) -> None:
-        if self._account.pause_s(now) or self._account.is_needed or now < self._no_resolver.until:
+        if self._is_paused(now) or self._account.is_needed or now < self._no_resolver.until:
             return
         # After a failure of the CA, one order finds out whether it is back.
         room = (1 if self._account.error else ORDERS_MAX) - len(self._ordering())
@@ -378,7 +384,7 @@ class DomainIssuer(Component):
             self._is_acting
             and self._served(domain.name) == domain
             and not self._store.awaits_certificate(domain.name)
-            and not self._account.pause_s(now)
+            and not self._is_paused(now)
             and schedule.remaining_pause_s(attempt, self._context.unix_s()) <= 0
             and not any(digest in report.ordering for report in self._peers(now).values())
         )

@@ -216,6 +216,10 @@ class DomainOrders:
                 customers.add(".".join(domain.name.split(".")[-2:]))
         return delay_of(error.kind)
 
+    def is_unreached(self, service: str) -> bool:
+        """Return whether the CA's failures to reach a service are our fault, and no customer's."""
+        return len(self._unreached.get(service, ())) >= UNREACHED_MIN
+
     def faults(self, census: DomainCensus) -> Iterator[str]:
         """Yield the faults of ours because of which domains are waiting for certificates."""
         ordering = {service for service, state in census.pending if state is DomainState.ORDERING}
@@ -224,6 +228,6 @@ class DomainOrders:
         for (service, _), setback in self._unready.items():
             if service in ordering:
                 yield setback.error
-        for service, customers in self._unreached.items():
-            if len(customers) >= UNREACHED_MIN and census.pending[service, DomainState.FAILED]:
+        for service in filter(self.is_unreached, self._unreached):
+            if census.pending[service, DomainState.FAILED]:
                 yield f"the CA doesn't reach {service}: is port 80 open to all countries?"

@@ -27,7 +27,7 @@ from gslb.control.domains.issuing.destination import (
 from gslb.control.domains.issuing.edges import acting_edge
 from gslb.control.domains.issuing.lookups import may_be_asked
 from gslb.control.domains.models import CertificateSummary, Domain
-from gslb.control.domains.progress import QUEUED, UNAVAILABLE, DomainProgress, state_of
+from gslb.control.domains.progress import OTHER, QUEUED, UNAVAILABLE, DomainProgress, state_of
 from gslb.model import Location, Plan, Region, RegionAddresses, Service, Status
 
 HOUR_S = 3600
@@ -303,7 +303,9 @@ def test_a_domain_has_a_state_and_a_reason(days_left, progress, state, ending):
     [
         (20, replace(DUE, delay=UNAVAILABLE), []),
         (17, replace(DUE, delay=UNAVAILABLE), [None]),
-        (6, PAUSED, ["page"]),
+        (6, PAUSED, []),
+        (-9, replace(PAUSED, delay="rejectedIdentifier"), []),
+        (6, replace(PAUSED, delay=OTHER), ["page"]),
         (-1, DomainProgress(), ["page"]),
         (1, LEFT, []),
         (1, replace(DUE, delay="dns"), []),
