@@ -31,7 +31,7 @@ from gslb.config.validate.boundary import check_boundary
 from gslb.config.validate.child_zones import check_ds_records
 from gslb.config.validate.client_certificates import check_client_certificates
 from gslb.config.validate.config import check_all
-from gslb.config.validate.customer_domains import check_customer_domains
+from gslb.config.validate.customer_domains import check_customer_domains, check_unnamed_sites
 from gslb.config.validate.empty_keys import check_empty_keys
 from gslb.config.validate.error_pages import check_error_pages
 from gslb.config.validate.failback import check_failback
@@ -183,6 +183,7 @@ def load(
             check_headers(main, regions, config)
             plan = compile_plan(config)
             tables = route_tables(config, plan)
+            check_unnamed_sites(main.document, config, tables)
             if keys is not None and keys.now is not None:
                 check_logins(main, regions, config, plan, tables)
             check_boundary(regions, config, plan, tables)

@@ -1,15 +1,16 @@
-"""Checks that the services with `customer_domains` can get certificates for them.
+"""Checks that the services with `customer_domains` can get certificates for them, and take no site.
 
 The port of a listener doesn't count, since NAT or a container's port mapping may lead port 80 to it.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from gslb.common.text import some_names
 from gslb.config.compile.certificate_names import is_automatic
 from gslb.config.compile.plan import all_edges
 from gslb.config.files.yaml_reader import Document
 from gslb.config.files.zone_names import is_placeholder, zone_of
+from gslb.config.requests.table import RouteTable
 from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import KeyPath, suggest
 from gslb.config.validate.zones import path_of
@@ -31,6 +32,44 @@ def check_customer_domains(document: Document, config: Config) -> None:
                 path = "admin", "operators", name, "services", index
                 remedy = suggest(own, config.services)
                 document.add_at(path, f"there is no service {own!r}", remedy)
+
+
+def check_unnamed_sites(
+    document: Document, config: Config, tables: Mapping[str, RouteTable]
+) -> None:
+    """Refuse routes for all hosts that lead to another application than a service with domains.
+
+    A domain can be any name that the configuration lacks. So a customer could add the name of such a
+    site, whose requests would then go to the customer's service, and past the site's guards.
+    """
+    for name, service in config.services.items():
+        if not service.customer_domains:
+            continue
+        own = {
+            pool
+            for region in tables.keys() & service.regions
+            for pool in _pools_of(tables[region], name)
+            if not tables[region].balancer.pools[pool].virtual_hosts
+        }
+        others = {
+            f"{region}/{pool}"
+            for region, table in tables.items()
+            for pool in _pools_of(table, "") - own
+        }
+        if others:
+            document.add_at(
+                (*path_of(document, "services", name), "customer_domains"),
+                f"a route for all hosts leads to {some_names(others)}, so a customer could add "
+                "the name of a site there as a domain, and take its requests",
+                "write the names of these sites in the route's `match.host`",
+            )
+
+
+def _pools_of(table: RouteTable, host: str) -> set[str]:
+    """Return the pools that the requests for a host can reach; "" is one that no route names."""
+    end = table.site_of(host).end
+    routes = (route for route in table.of_host(host) if table.position(route) <= end)
+    return {pool for route in routes for pool in route.pools}
 
 
 def _obstacles(config: Config, name: str) -> Iterator[Obstacle]:

@@ -1,5 +1,6 @@
 """Which services may take domains, which names they may take, and what a later configuration does."""
 
+import contextlib
 import textwrap
 
 import pytest
@@ -187,6 +188,30 @@ def test_virtual_hosts_are_no_reason_to_let_an_unknown_domain_pass_its_guards(co
     with pytest.raises(ConfigError, match=f"without the .* of {WWW} /admin") as error:
         check({"pool": "web"})
     assert "add `virtual_hosts" not in str(error.value)
+
+
+@pytest.mark.parametrize(
+    ("rest", "is_refused"),
+    [
+        ({"match": {}, "pool": "web"}, False),
+        ({"match": {}, "respond": {"status": 404}}, False),
+        ({"match": {"host": "wiki.example.org"}, "pool": "wiki"}, False),
+        ({"match": {}, "pool": "wiki"}, True),
+        ({"match": {"path": "/wiki/*"}, "pool": "wiki"}, True),
+    ],
+)
+def test_a_customer_cannot_take_a_site_that_the_configuration_does_not_name(
+    configure, tmp_path, rest, is_refused
+):
+    wiki = {"servers": [{"host": "192.0.2.9", "port": 80}]}
+    configure(
+        *((region, "allow_plaintext", True) for region in ("west", "east")),
+        ("west", "balancer/pools/wiki", wiki),
+        ("west", "balancer/routes", [route(WWW), rest]),
+    )
+    expected = pytest.raises(ConfigError, match="all hosts leads to west/wiki, so a customer")
+    with expected if is_refused else contextlib.nullcontext():
+        load(tmp_path, environment=None, geo_files=False, strict=True)
 
 
 ALIAS = "gslb", f"services/{API}/aliases", [SHOP]
