@@ -25,6 +25,8 @@ from gslb.common.logs import THROTTLED_KEYS_MAX
 from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
 from gslb.common.metrics import METRICS
 from gslb.common.report_fields import DECLARED_FIELDS
+from gslb.control.availability import database as availability_database
+from gslb.control.availability import sums as availability_sums
 from gslb.control.balancing.servers import replication
 from gslb.control.dns.floods import resolvers
 from gslb.control.health.target_names import UNUSED_NAMES_MAX
@@ -68,6 +70,16 @@ HISTORIES = {
     "the table events": database.EVENTS_MAX,
     "the table traffic": database.MOMENTS_MAX,
     "the table server_metrics": SIZE_MAX_BYTES,
+    # The sums for reports, and the names of the services and nodes in them.
+    "HourSums.services": availability_sums.SERVICES_MAX,
+    "HourSums.requests": 60,  # one for each minute
+    "HourSums.failed": 60,
+    "the value hour_sums": availability_sums.SERVICES_MAX,
+    "the value earlier_hour_sums": availability_sums.SERVICES_MAX,
+    "the value sums_inventory": availability_sums.DAYS_MAX,
+    "the table hours": availability_database.SIZE_MAX_BYTES,
+    "the table days": availability_database.SIZE_MAX_BYTES,
+    "the table names": availability_database.SIZE_MAX_BYTES,
     "LogThrottle._logged_at": THROTTLED_KEYS_MAX,
     "Outbox.values": len(DECLARED_FIELDS),  # the node's own shared values, encoded
     # Copies of what is measured elsewhere. Here, the counter of one failed check would look like growth.
