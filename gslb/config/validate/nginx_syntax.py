@@ -7,10 +7,12 @@ in `/odata/$metadata`, so only names like those of nginx's variables count.
 import re
 from collections.abc import Callable, Mapping, Sequence
 
-from gslb.common.patterns import count_groups
+from gslb.common.patterns import compile_pattern, count_groups
 from gslb.config.files.source import Source, all_route_lists
 from gslb.config.files.yaml_reader import Document
+from gslb.config.requests.paths import Paths, common_path
 from gslb.config.schema.cluster import ClusterFile, FrontDoorSection
+from gslb.config.schema.match import Regex
 from gslb.config.schema.plugins import KeyPath
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import HeadersSection, RouteSection, RouteSettings
@@ -46,6 +48,7 @@ _FOR_GROUPS = (
     "beginning of the path, as in `match: {path: /old/*}, redirect: {prefix: /new}`"
 )
 _find_reference = re.compile(r"\\[1-9]").search
+_has_start_anchor = re.compile(r"(?:\(\?i\))?\^").match
 
 _is_off = re.compile(r"off|none|no|false|disabled", re.IGNORECASE).fullmatch
 _is_other_target = re.compile(
@@ -95,6 +98,12 @@ def _check_route(document: Document, path: KeyPath, route: RouteSection) -> None
     if "_" in route.match.hosts:
         message = "_ is nginx's name for the default server, but matches no request here"
         document.tolerate((*path, "match", "host"), message, "leave `host` out to match all hosts")
+    if route.is_restricted and (missed := _missed_path(route.match.path_patterns)):
+        message = f"unlike in nginx, a regex must match the whole path, so this guard doesn't cover {missed}"
+        remedy = (
+            "write .* for the rest of the path, as in ^/admin.* or .*\\.php, or $ where it ends"
+        )
+        document.tolerate((*path, "match", "path"), message, remedy)
 
     # `$5` may be a price, unless there is a group to which it could refer.
     paths = route.match.path_patterns
@@ -117,6 +126,23 @@ def _check_route(document: Document, path: KeyPath, route: RouteSection) -> None
     if route.respond is not None:
         fields = route.respond.headers
         _check_fields(document, (*path, "respond", "headers"), fields, groups=groups)
+
+
+def _missed_path(paths: Sequence[str | Regex]) -> str | None:
+    r"""Return a path that only nginx would match, by a regex that was written for a search.
+
+    Such a regex matches no whole path, as `\.php$`, or is anchored only at its start, as `^/admin`.
+    """
+    sets = [Paths.matching(o.text) if isinstance(o, Regex) else Paths.written(o) for o in paths]
+    for pattern in (one.text for one in paths if isinstance(one, Regex)):
+        if (whole := common_path([Paths.matching(pattern)])) is None:
+            path = common_path([Paths.matching(f".*(?:{pattern}).*")])
+        else:
+            path = f"{whole.rstrip('/')}/x" if _has_start_anchor(pattern) else None
+        is_found = path and compile_pattern(pattern).search(path.encode())
+        if path and is_found and not any(one.includes(Paths.written(path)) for one in sets):
+            return path
+    return None
 
 
 def _check_headers(document: Document, path: KeyPath, part: RouteSettings, *, groups: int) -> None:

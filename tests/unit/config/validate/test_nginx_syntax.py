@@ -3,6 +3,15 @@
 import pytest
 
 from tests.support.config.config_files import EAST, changed, loaded, tolerated
+from tests.support.config.guarded_files import (
+    OFFICE,
+    config_of,
+    errors_of,
+    files,
+    responding,
+    site,
+    to,
+)
 
 CAPTURING = "match: {path: {regex: '/u/(.*)'}}, pool: web"
 
@@ -161,3 +170,37 @@ def test_a_format_that_is_only_a_name(tmp_path):
         "balancer.access_log.format",
         "each line would be just this text",
     )
+
+
+@pytest.mark.parametrize("guard", [to() | OFFICE, responding(404)], ids=["allow", "404"])
+@pytest.mark.parametrize(
+    ("pattern", "missed"),
+    [
+        ("^/admin", "/admin/x"),
+        ("(?i)^/admin/", "/admin/x"),
+        ("^/admin(/|$)", "/admin/x"),
+        (r"\.php$", "/x.php"),
+        (r"/\.", "/.x"),
+    ],
+)
+def test_a_guard_whose_regex_expects_to_match_a_part_of_the_path(guard, pattern, missed):
+    texts = files(site(guard | {"match": {"path": {"regex": pattern}}}))
+    [error] = errors_of(texts)
+    assert config_of(texts).tolerated == (error,)
+    assert error.path.endswith("match.path")
+    assert error.message.endswith(f"doesn't cover {missed}")
+
+
+@pytest.mark.parametrize(
+    "route",
+    [
+        "match: {path: {regex: '^/admin$'}}, respond: {status: 403}",
+        "match: {path: {regex: '^/admin(/.*)?'}}, respond: {status: 403}",
+        "match: {path: [{regex: '^/admin'}, /admin/*]}, respond: {status: 403}",
+        r"match: {path: {regex: '.*\.php'}}, respond: {status: 403}",
+        r"match: {path: {regex: '.*/\.\./.*'}}, respond: {status: 403}",
+        "match: {path: {regex: '^/api'}}, pool: web",
+    ],
+)
+def test_a_regex_that_leaves_no_guarded_path_open_by_mistake_is_accepted(tmp_path, route):
+    assert not loaded(tmp_path, with_route(route)).tolerated
