@@ -247,6 +247,11 @@ def _unmatched_ways(table: RouteTable) -> Iterator[Way]:
                 yield Way(kind, table, sample, outcome.route, guard, lifted, pools[0])
 
 
+def path_above(path: str) -> str:
+    """Return `/admin` for `/admin/*` and `/admin/**`, and any other path as it is."""
+    return path.removesuffix("/**" if path.endswith("/**") else "/*")
+
+
 def _bare_ways(table: RouteTable) -> Iterator[Way]:
     """Find an `/admin` that no route names, and that reaches the servers of a guarded `/admin/*`.
 
@@ -254,7 +259,7 @@ def _bare_ways(table: RouteTable) -> Iterator[Way]:
     """
     for site in table.sites if table.has_guards else ():
         for rule in table.routes_around(site):
-            bare = rule.path.removesuffix("/*")
+            bare = path_above(rule.path)
             if bare in ("", rule.path) or bare.endswith("*") or not rule.is_guard:
                 continue
             if depends_on_fields(rule) or rule.client:  # other requests pass that one anyway

@@ -19,7 +19,7 @@ from gslb.config.requests.path_index import TOO_MANY_PATTERNS, TooManyPatterns
 from gslb.config.requests.paths import Paths
 from gslb.config.requests.servers import ways_in_regions
 from gslb.config.requests.table import RouteTable
-from gslb.config.requests.ways_around import Way, guard_kinds, lacking, region_ways
+from gslb.config.requests.ways_around import Way, guard_kinds, lacking, path_above, region_ways
 from gslb.config.requests.wording import describe_kinds
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.config import Config
@@ -152,7 +152,7 @@ def _remedy(ways: Sequence[Way]) -> tuple[str, bool]:
 
     labels = list(dict.fromkeys(one.guard.label for one in ways))
     paths = some_names(labels)
-    bare = list(dict.fromkeys(one.guard.path.removesuffix("/*") for one in ways))
+    bare = list(dict.fromkeys(path_above(one.guard.path) for one in ways))
     closing = {
         "order": f"put the guard of {paths} before this route, or give this one the same guard",
         "listener": f"let an earlier route respond with 403 for {paths} at this listener",

@@ -55,15 +55,17 @@ def test_an_open_path_above_a_guarded_prefix(guard, rest, keys):
     assert errors_of(files(only(guard, rest | OPEN, **keys))) == []
 
 
-@pytest.mark.parametrize("bare", ["/*/admin", "/**/admin"])
-def test_an_open_path_above_a_guarded_glob(bare):
-    guard = to(path=f"{bare}/*") | OFFICE
+@pytest.mark.parametrize(
+    ("bare", "below"), [("/*/admin", "/*"), ("/**/admin", "/*"), ("/admin", "/**")]
+)
+def test_an_open_path_above_a_guarded_glob(bare, below):
+    guard = to(path=bare + below) | OFFICE
     [error] = errors_of(files(site(guard)))
     assert "/admin reaches" in error.message
     assert f"add {bare} to the `path` of" in error.remedy
     assert f'`may_bypass: ["{bare}"]`' in error.remedy
 
-    assert errors_of(files(site(to(path=[bare, f"{bare}/*"]) | OFFICE))) == []
+    assert errors_of(files(site(to(path=[bare, bare + below]) | OFFICE))) == []
     assert errors_of(files(only(guard, to() | {"may_bypass": [bare]}))) == []
     assert errors_of(files(site(guard, to(path=bare)))) == []
 
