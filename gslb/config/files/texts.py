@@ -61,7 +61,7 @@ class ConfigTexts:
             except OSError:
                 names.append(f"{SERVICES}/*.yaml")  # reading it fails, too, if anybody needs it
             # These aren't read either, and that is reported.
-            nested = self.directory.glob(f"{SERVICES}/[!.]*/[!.]*.yaml")
+            nested = self.directory.glob(f"{SERVICES}/[!.]*/[!.]*.y*ml")
             names += (str(path.relative_to(self.directory)) for path in nested)
         return sorted(names)
 

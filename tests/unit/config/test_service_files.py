@@ -58,6 +58,7 @@ def test_the_folder_is_read_only_with_a_key_that_version_0_4_refuses(folder):
         (FILE, "services: [\n", ":2: this is not YAML"),
         ("services/shop.yml", SHOP, ": this file would not be read"),
         ("services/team/shop.yaml", SHOP, ": this file would not be read"),
+        ("services/team/shop.yml", SHOP, ": this file would not be read"),
     ],
 )  # fmt: skip
 def test_an_error_names_the_file_of_the_service(folder, file, text, error):
