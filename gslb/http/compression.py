@@ -9,10 +9,9 @@ event streams are not delayed.
 import re
 import zlib
 from collections.abc import Sequence
+from compression import zstd
 from dataclasses import dataclass
-from typing import Protocol
-
-lazy import zstandard  # only if a route uses it
+from typing import Any, Protocol
 
 from gslb.http.request import Request
 from gslb.http.request_head import CHUNKED
@@ -43,14 +42,14 @@ ZSTD_WINDOW_LOG = 20  # 1 MiB of memory for each stream; RFC 9659 allows 8
 
 # The zstd context of the last finished response, by level. Allocating and clearing a new one takes
 # many times as long as compressing a small body. Each frame is independent of the previous one.
-_spare_contexts: dict[int, zstandard.ZstdCompressor] = {}
+_spare_contexts: dict[int, zstd.ZstdCompressor] = {}
 
 
 class _Compressor(Protocol):
-    """What the streams of zlib and zstandard have in common."""
+    """What the streams of zlib and zstd have in common."""
 
     def compress(self, data: bytes | memoryview, /) -> bytes: ...
-    def flush(self, mode: int = ..., /) -> bytes: ...
+    def flush(self, mode: Any = ..., /) -> bytes: ...
 
 
 class Coder:
@@ -65,24 +64,25 @@ class Coder:
             needs only as much memory as that body can use.
     """
 
-    __slots__ = ("_context", "_flush_mode", "_left", "_level", "_stream")
+    __slots__ = ("_flush_mode", "_left", "_level", "_stream")
 
     def __init__(self, name: str, level: int, length: int = CHUNKED) -> None:
         self._level = level
         self._left = length
-        self._context: zstandard.ZstdCompressor | None = None
         self._stream: _Compressor | None
         if name == "gzip":
             self._stream = zlib.compressobj(level, wbits=31)
             self._flush_mode = zlib.Z_SYNC_FLUSH
             return
-        self._context = _spare_contexts.pop(level, None) or zstandard.ZstdCompressor(
-            compression_params=zstandard.ZstdCompressionParameters(
-                compression_level=level, window_log=ZSTD_WINDOW_LOG
-            )
+        context = _spare_contexts.pop(level, None) or zstd.ZstdCompressor(
+            options={
+                zstd.CompressionParameter.compression_level: level,
+                zstd.CompressionParameter.window_log: ZSTD_WINDOW_LOG,
+            }
         )
-        self._stream = self._context.compressobj(max(length, -1))
-        self._flush_mode = zstandard.COMPRESSOBJ_FLUSH_BLOCK
+        context.set_pledged_input_size(length if length >= 0 else None)
+        self._stream = context
+        self._flush_mode = context.FLUSH_BLOCK
 
     def feed(self, pieces: Sequence[bytes | memoryview]) -> bytes:
         """Compress these pieces and flush. Returns b"" if there are none."""
@@ -98,9 +98,9 @@ class Coder:
         if self._stream is None:
             return b""
         rest = self._stream.flush()
+        if isinstance(self._stream, zstd.ZstdCompressor):
+            _spare_contexts[self._level] = self._stream
         self._stream = None
-        if self._context is not None:
-            _spare_contexts[self._level] = self._context
         return rest
 
 

@@ -14,7 +14,6 @@ import re
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from functools import lru_cache
-from types import MappingProxyType
 from typing import NoReturn
 
 from gslb.errors import HttpError
@@ -159,7 +158,7 @@ _SLASH = ord("/")
 
 # The values of the special fields of a head by lower-case name, in order and without outer blanks.
 Specials = Mapping[bytes, Sequence[bytes]]
-NO_SPECIALS: Specials = MappingProxyType({})
+NO_SPECIALS: Specials = frozendict()
 
 # A special field as it was received: its whole line, its name, its value without leading blanks,
 # and the ordinary lines that follow it.

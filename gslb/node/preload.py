@@ -30,15 +30,13 @@ _HTTP2 = (
     "gslb.balancer.proxy.servers.http2.upstream",
     "gslb.http.listeners.http2_connection",
 )
-# A reload can turn on zstd. The first such request must not import it in a worker's event loop.
-_REGION = ("gslb.node.worker.region_plane", "zstandard")
 
 
 def preload(role: Role, settings: NodeSettings) -> None:
     """Import what a node needs. An edge without listeners has no front door."""
     modules = list(_EVERY_NODE)
     if role == "region":
-        modules += _REGION
+        modules.append("gslb.node.worker.region_plane")
     else:
         modules.append("gslb.node.worker.dns_plane")
         if settings.listeners:

@@ -13,10 +13,9 @@ import re
 import struct
 import zlib
 from collections.abc import Mapping, Sequence
+from compression import zstd
 from dataclasses import dataclass, field
 from typing import NamedTuple
-
-import zstandard
 
 from gslb.errors import StateError
 from gslb.store.signatures import Signer
@@ -162,7 +161,7 @@ def encode_value(key: ValueKey, version: int, document: object, signer: Signer) 
     if len(text) > VALUE_MAX_BYTES:
         raise StateError(f"the value {key.name} exceeds the limit of {VALUE_MAX_BYTES >> 20} MiB")
     # With deflate, the largest value would hold up the heartbeats.
-    body = cursor(key.node, key.incarnation, version) + zstandard.compress(text)
+    body = cursor(key.node, key.incarnation, version) + zstd.compress(text)
     return signer.seal(key.node, key.subject, body)
 
 
@@ -178,12 +177,21 @@ def decode_value(
 
     try:
         _, version = CURSOR.unpack_from(body)
-        frame = body[CURSOR.size :]
-        if not 0 < zstandard.frame_content_size(frame) <= VALUE_MAX_BYTES:
-            raise Rejected("size")
-        return version, _loads(zstandard.decompress(frame))
-    except struct.error, zstandard.ZstdError:
+        return version, _loads(_decompress(body[CURSOR.size :]))
+    except struct.error, zstd.ZstdError:
         raise Rejected("shape") from None
+
+
+def _decompress(frame: bytes) -> bytes:
+    """Decompress one frame. `zstd.decompress` has no limit, and would go on with further frames."""
+    size = zstd.get_frame_info(frame).decompressed_size
+    if not size or size > VALUE_MAX_BYTES:
+        raise Rejected("size")
+    decompressor = zstd.ZstdDecompressor()
+    text = decompressor.decompress(frame, max_length=size + 1)
+    if not decompressor.eof:
+        raise Rejected("shape")
+    return text
 
 
 def _dumps(document: object) -> bytes:

@@ -6,7 +6,6 @@ These checks are optional, since the key files of a region's nodes are usually n
 import os
 import ssl
 from collections.abc import Iterator, Mapping, Sequence
-from types import MappingProxyType
 from urllib.parse import urlsplit
 
 from gslb.config.compile.certificate_names import wildcard_of
@@ -180,7 +179,7 @@ def _check_listeners(
     listen: Sequence[Listener],
     checks: KeyChecks,
     hosts: Sequence[str],
-    https_hosts: Mapping[str, str] = MappingProxyType({}),
+    https_hosts: Mapping[str, str] = frozendict(),
 ) -> None:
     """Check the listeners of a node that serves ``hosts``.
 

@@ -11,10 +11,9 @@ import sqlite3
 from array import array
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from compression import zstd
 from itertools import chain, islice, pairwise
 from operator import add
-
-import zstandard
 
 from gslb.common.json_documents import dumps
 from gslb.common.sqlite_file import SqliteFile
@@ -137,7 +136,7 @@ CREATE TABLE estimates (
                 day = start_of(sums.hour_s, DAY_S), region
                 connection.execute("INSERT OR REPLACE INTO days VALUES (?, ?, NULL, NULL)", day)
             for one in estimates:
-                missing = zstandard.compress(dumps(one.missing).encode())
+                missing = zstd.compress(dumps(one.missing).encode())
                 row = one.minute_s, one.region, one.from_s, one.to_s, one.assumed, missing
                 statement = _COPY_ESTIMATE if is_copy else _ADD_ESTIMATE
                 connection.execute(statement, (*row, one.is_complete))
@@ -229,8 +228,8 @@ CREATE TABLE estimates (
 
     def _decompress(self, data: bytes) -> bytes:
         try:
-            return zstandard.decompress(data)
-        except (zstandard.ZstdError, TypeError) as error:
+            return zstd.decompress(data)
+        except (zstd.ZstdError, TypeError) as error:
             raise DatabaseUnavailable(f"{self.path} has an invalid row", corrupt=True) from error
 
     # For other edges
@@ -301,7 +300,7 @@ def _pack(
 ) -> tuple[int, bytes]:
     """Return the id of a list of names, and their counts, column after column."""
     names = sorted({*counts, *idle})
-    text = zstandard.compress(json.dumps(names).encode())
+    text = zstd.compress(json.dumps(names).encode())
     connection.execute("INSERT OR IGNORE INTO names (json) VALUES (?)", (text,))
     (names_id,) = connection.execute("SELECT id FROM names WHERE json = ?", (text,)).fetchone()
     rows = [[*counts.get(name, ()), *_ZEROS][:COLUMNS] for name in names]
@@ -312,4 +311,4 @@ def _compress(counts: Iterable[int]) -> bytes:
     values = array("Q", counts)
     if max(values, default=0) > COUNT_MAX:
         values = array("Q", (min(count, COUNT_MAX) for count in values))
-    return zstandard.compress(values.tobytes())
+    return zstd.compress(values.tobytes())

@@ -24,7 +24,6 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial
-from types import MappingProxyType
 from urllib.parse import unquote
 
 from gslb.balancer.routing.pool_services import PoolServices
@@ -174,7 +173,7 @@ def worse_services(
     baseline: Baseline,
     votes: Votes,
     servfail: Iterable[str],
-    new_guards: Mapping[str, Sequence[str]] = MappingProxyType({}),
+    new_guards: Mapping[str, Sequence[str]] = frozendict(),
 ) -> list[ConfigFinding]:
     """Return the findings that speak against a revision at this moment.
 

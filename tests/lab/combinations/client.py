@@ -9,11 +9,11 @@ import re
 import socket
 import ssl
 from collections.abc import AsyncIterator, Callable, Mapping
+from compression import zstd
 from dataclasses import dataclass, field, replace
 from typing import Literal
 from urllib.parse import urlsplit
 
-import zstandard
 from h2.exceptions import StreamClosedError
 
 from tests.lab.combinations.draft import PROXY, Draft, Keys
@@ -134,7 +134,7 @@ class Visit:
             case "gzip":
                 return gzip.decompress(self.body)
             case "zstd":
-                return zstandard.ZstdDecompressor().decompressobj().decompress(self.body)
+                return zstd.ZstdDecompressor().decompress(self.body)
         return self.body
 
 

@@ -7,10 +7,9 @@ import contextlib
 import json
 import zlib
 from collections.abc import Callable
+from compression import zstd
 from functools import partial
 from typing import NamedTuple
-
-import zstandard
 
 from gslb.balancer.failed_requests import FailureTable
 from gslb.balancer.proxy.servers.protocols import UpstreamProtocol, needs_alternative
@@ -454,7 +453,7 @@ def read_report(data: bytes) -> None:
     key = encoding.ValueKey("n", 1, "overrides")
     inbox = Inbox(Members("edge", has_store=True), [], SIGNER, ReplayGuard("edge", str))
     inbox.receive_value(key, data, 0.0)
-    value = SIGNER.seal("n", key.subject, bytes(8) + zstandard.compress(data))
+    value = SIGNER.seal("n", key.subject, bytes(8) + zstd.compress(data))
     header = encoding.encode_heartbeat(encoding.Heartbeat("n", 1, 1), SIGNER)[:34]
     heartbeat = SIGNER.seal("n", "heartbeat", header + zlib.compress(data, 1, -12))
     for raw in (data, heartbeat):

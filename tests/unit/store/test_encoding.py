@@ -4,10 +4,10 @@ import base64
 import contextlib
 import random
 import time
+from compression import zstd
 from dataclasses import replace
 
 import pytest
-import zstandard
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -89,13 +89,36 @@ def test_the_reason_for_rejecting_a_heartbeat(node, data, reason):
         encoding.decode_heartbeat(data, node, reader)
 
 
+def value_in(frames):
+    data = SIGNER.seal(KEY.node, KEY.subject, bytes(8) + frames)
+    return encoding.decode_value(data, KEY, SIGNER, must_be_signed=True)[1]
+
+
 @pytest.mark.parametrize("states_its_size", [True, False])
 def test_a_value_that_expands_too_far_is_not_decompressed(states_its_size):
-    compressor = zstandard.ZstdCompressor(write_content_size=states_its_size)
-    body = bytes(8) + compressor.compress(b"1" + b" " * encoding.VALUE_MAX_BYTES)
-    data = SIGNER.seal(KEY.node, KEY.subject, body)
+    options = {zstd.CompressionParameter.content_size_flag: states_its_size}
     with pytest.raises(Rejected, match="size"):
-        encoding.decode_value(data, KEY, SIGNER, must_be_signed=True)
+        value_in(zstd.compress(b"1" + b" " * encoding.VALUE_MAX_BYTES, options=options))
+
+
+def test_a_value_of_the_largest_size_is_decompressed():
+    assert value_in(zstd.compress(b"1".ljust(encoding.VALUE_MAX_BYTES))) == 1
+
+
+def test_a_second_frame_does_not_extend_a_value():
+    assert value_in(zstd.compress(b"1") + zstd.compress(b"2")) == 1
+
+
+def test_a_value_with_a_truncated_frame_is_rejected():
+    with pytest.raises(Rejected, match="shape"):
+        value_in(zstd.compress(b"123")[:-1])
+
+
+def test_a_value_that_understates_its_size_is_rejected():
+    frame = zstd.compress(b"1".ljust(200))
+    assert frame[5] == 200  # the Frame_Content_Size (RFC 8878 §3.1.1.1.4)
+    with pytest.raises(Rejected, match="shape"):
+        value_in(frame[:5] + b"\x01" + frame[6:])
 
 
 @given(st.integers(0, 90), st.integers(0, 90), st.binary(max_size=20))

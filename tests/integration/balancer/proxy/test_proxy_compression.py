@@ -4,9 +4,9 @@ import asyncio
 import gzip
 import random
 import subprocess
+from compression import zstd
 
 import pytest
-import zstandard
 
 from gslb.model import CompressionRule, Route
 from tests.support.clocks.async_wait import until
@@ -39,11 +39,7 @@ def plan(server):
 
 
 def decoded(coding: str, body: bytes) -> bytes:
-    return (
-        gzip.decompress(body)
-        if coding == "gzip"
-        else zstandard.ZstdDecompressor().decompressobj().decompress(body)
-    )
+    return gzip.decompress(body) if coding == "gzip" else zstd.ZstdDecompressor().decompress(body)
 
 
 async def replying(backend, reply: bytes, pieces: int = 1, *, close: bool = False):
@@ -159,7 +155,7 @@ async def test_an_event_stream_is_not_delayed(start, backend):
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(asking(b"zstd"))
     assert b"Content-Encoding: zstd" in await read_head(reader)
-    decode = zstandard.ZstdDecompressor().decompressobj()
+    decode = zstd.ZstdDecompressor()
     seen = b""
     async with asyncio.timeout(60):
         while seen != b"data: 1\n\n":  # before the second is made
