@@ -71,7 +71,7 @@ class ReportApi(Component):
         # The sums of the last seconds are still on their way.
         period = from_s, max(from_s, min(to_s, start_of(now_s - DELAY_S, STEP_S)))
         await archive.save()
-        stored = await archive.in_thread(archive.database.read, from_s, to_s)
+        stored = await archive.thread.call(archive.database.read, from_s, to_s)
         services = {
             name: ServiceTerms(section.regions, section.objective, self._ttl_s(name))
             for name, section in self._plans.config.services.items()
@@ -89,7 +89,7 @@ class ReportApi(Component):
         for incident in incidents:
             span = minutes_of(incident, *period)
             hours.update(range(start_of(span.start, HOUR_S), span.stop, HOUR_S))
-        minutes = await archive.in_thread(archive.database.minutes, hours)
+        minutes = await archive.thread.call(archive.database.minutes, hours)
         drills = await self._history.events(EventFilter(from_s, to_s, kind=DRILL), READ_MAX)
 
         history_from_s = await self._history_start(from_s, now_s)
@@ -136,5 +136,5 @@ class ReportApi(Component):
         ]
         if not self._history.is_shared:
             notes.append("The nodes share no Redis, so no edge learns of the regions' requests")
-        errors = archive.storage_error, self._history.storage_error
+        errors = archive.thread.error, self._history.storage_error
         return notes + [f"The newest data isn't stored: {error}" for error in errors if error]

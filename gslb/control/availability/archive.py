@@ -5,14 +5,12 @@ The database has its own thread. While the disk is full, the newest records wait
 
 import asyncio
 import contextlib
-import logging
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any
 
+from gslb.common.database_thread import DatabaseThread
 from gslb.common.metrics import OTHER
-from gslb.common.tasks import SerialExecutor
 from gslb.control.availability.counter import HourCounter
 from gslb.control.availability.database import FILE, AvailabilityDatabase
 from gslb.control.availability.outage_monitor import OutageMonitor
@@ -33,14 +31,12 @@ from gslb.runtime.context import NodeContext
 UNSAVED_MAX = 500  # records
 CLOSE_TIMEOUT_S = 2.0
 
-log = logging.getLogger("gslb.history")
-
 
 class AvailabilityArchive(Component):
     """What an edge knows of the cluster's requests.
 
     Attributes:
-        storage_error: Why the database can't be used, or None.
+        thread: Runs all calls to `database`.
     """
 
     def __init__(
@@ -50,8 +46,12 @@ class AvailabilityArchive(Component):
         self._outages = outages
         self._own = own
         self.database = AvailabilityDatabase(Path(context.directory.path) / FILE)
-        self.storage_error: str | None = None
-        self._thread = SerialExecutor("availability")
+        self.thread = DatabaseThread(
+            "availability",
+            self.database.set_aside,
+            on_failure="the sums of requests can't be stored; traffic is unaffected",
+            on_recovery=f"the sums of requests can be written again: {self.database.path}",
+        )
         self._services: Mapping[str, Collection[str]] = {}  # by region
         self._unsaved: dict[tuple[str, float], NodeSums] = {}
         own.on_advance = partial(outages.count, context.node)
@@ -72,8 +72,8 @@ class AvailabilityArchive(Component):
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_TIMEOUT_S):
                 await self.save()
-                await self.in_thread(self.database.close)
-        self._thread.shutdown(wait=False)
+                await self.thread.call(self.database.close)
+        self.thread.shutdown()
 
     # Sums
 
@@ -100,36 +100,17 @@ class AvailabilityArchive(Component):
             self._keep(self._context.node, sums)
         records, estimates = dict(self._unsaved), dict(self._outages.unsaved)
         with contextlib.suppress(DatabaseUnavailable):
-            await self.in_thread(
+            await self.thread.write(
                 self.database.add, records.values(), estimates.values(), self._services
             )
             # More may have arrived in the meantime.
             self._unsaved = _without(self._unsaved, records)
             self._outages.unsaved = _without(self._outages.unsaved, estimates)
-            if self.storage_error:
-                log.info("the sums of requests can be written again: %s", self.database.path)
-                self.storage_error = None
 
     async def add_copies(self, page: Page) -> None:
         """Store the records of another edge, or raise `DatabaseUnavailable`."""
         add = partial(self.database.add, is_copy=True)
-        await self.in_thread(add, page.sums, page.estimates, self._services)
-
-    async def in_thread[T](self, work: Callable[..., T], *args: Any) -> T:
-        """Call a method of the database. A failure is logged once, and a damaged file set aside."""
-        loop = asyncio.get_running_loop()
-        try:
-            return await loop.run_in_executor(self._thread, work, *args)
-        except DatabaseUnavailable as error:
-            if not self.storage_error:
-                self.storage_error = str(error)
-                log.error(
-                    "the sums of requests can't be stored; traffic is unaffected",
-                    extra={"reason": self.storage_error},
-                )
-            if error.corrupt:
-                await loop.run_in_executor(self._thread, self.database.set_aside)
-            raise
+        await self.thread.call(add, page.sums, page.estimates, self._services)
 
 
 def _without[K, V](items: Mapping[K, V], saved: Mapping[K, V]) -> dict[K, V]:

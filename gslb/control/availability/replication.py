@@ -66,7 +66,7 @@ class PageServer(Component):
             self._values.pop(PAGE.name, None)
             if own:
                 with contextlib.suppress(DatabaseUnavailable):
-                    page = await self._archive.in_thread(self._archive.database.page, own[0])
+                    page = await self._archive.thread.call(self._archive.database.page, own[0])
                     self._values[PAGE.name] = await asyncio.to_thread(to_json, page)
                     self._served = own[0]
 
@@ -100,7 +100,7 @@ class SumsReplication(Component):
             if self._offered_until_s:
                 self._compared.clear()  # a damaged file may have been replaced in the last hour
             await self._archive.save()
-            days = await self._archive.in_thread(self._archive.database.inventory, 0, until_s)
+            days = await self._archive.thread.call(self._archive.database.inventory, 0, until_s)
             inventory = SumsInventory(until_s, tuple(sorted(days.items(), reverse=True)))
             self._values[INVENTORY.name] = to_json(inventory)
             self._offered_until_s = until_s
@@ -119,7 +119,7 @@ class SumsReplication(Component):
                         continue
                     to_s = min(day_s + DAY_S, inventory.until_s)
                     read = self._archive.database.inventory
-                    if (await self._archive.in_thread(read, day_s, to_s)).get(day_s, 0) < size:
+                    if (await self._archive.thread.call(read, day_s, to_s)).get(day_s, 0) < size:
                         await self._copy(PageRequest(edge, day_s, to_s))
                         self._offered_until_s = 0
                     self._compared[edge].add((day_s, size))

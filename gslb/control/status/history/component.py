@@ -12,17 +12,16 @@ import contextlib
 import logging
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
-from typing import Any
 
+from gslb.common.database_thread import DatabaseThread
 from gslb.common.events import Event
 from gslb.common.logs import is_repeat
 from gslb.common.report_fields import ReportField
-from gslb.common.tasks import SerialExecutor
 from gslb.control.cluster.members import DISCOVERY_S, Member, Members
 from gslb.control.status.history.database import FILE, HistoryDatabase
 from gslb.control.status.history.entries import (
@@ -56,16 +55,19 @@ class History(Component):
 
     Attributes:
         is_shared: Whether the nodes have a Redis.
-        storage_error: Why the database can't be used, or None.
     """
 
     def __init__(self, context: NodeContext, members: Members) -> None:
         self._context = context
         self._members = members
         self.is_shared = members.has_store
-        self.storage_error: str | None = None
         self._database = HistoryDatabase(Path(context.directory.path) / FILE)
-        self._thread = SerialExecutor("history")
+        self._thread = DatabaseThread(
+            "history",
+            self._database.delete,
+            on_failure="the history can't be written; the node continues without it",
+            on_recovery=f"the history can be written again: {self._database.path}",
+        )
         self._recent = RecentEvents()
         self._unsaved_events: dict[EventKey, EventResponse] = {}
         self._unsaved_moments = deque[Moment](maxlen=POINTS_MAX)
@@ -74,6 +76,11 @@ class History(Component):
         self._last_collected: Event | None = None
         for key in (EVENTS, EARLIER_EVENTS):
             members.watch(partial(self._add_events_of, key), key)
+
+    @property
+    def storage_error(self) -> str | None:
+        """Why the database can't be used, or None."""
+        return self._thread.error
 
     async def run(self) -> None:
         while True:
@@ -86,8 +93,8 @@ class History(Component):
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_TIMEOUT_S):
                 await self._save()
-                await self._in_thread(self._database.close)
-        self._thread.shutdown(wait=False)
+                await self._thread.call(self._database.close)
+        self._thread.shutdown()
 
     # Input
 
@@ -134,7 +141,7 @@ class History(Component):
         self._collect()
         found = {key: event for key, event in self._unsaved_events.items() if wanted.matches(event)}
         with contextlib.suppress(DatabaseUnavailable):
-            found |= await self._in_thread(self._database.events, wanted, limit)
+            found |= await self._thread.call(self._database.events, wanted, limit)
         newest_first = sorted(found, key=lambda key: (found[key].at, key), reverse=True)
         return [found[key] for key in newest_first[:limit]]
 
@@ -142,7 +149,7 @@ class History(Component):
         """Return the traffic of a time range at a resolution of `step_s`, oldest first."""
         found = [moment for moment in self._unsaved_moments if from_s <= moment.at_s <= to_s]
         with contextlib.suppress(DatabaseUnavailable):
-            found += await self._in_thread(self._database.moments, from_s, to_s, step_s)
+            found += await self._thread.call(self._database.moments, from_s, to_s, step_s)
         # Keep the worst moment of each step, as the database does.
         found.sort(key=lambda moment: moment.error_rate or 0.0)
         worst = {moment.at_s // step_s: moment for moment in found}
@@ -159,7 +166,7 @@ class History(Component):
         if self._database.is_open and not is_due:
             return
         try:
-            await self._in_thread(self._database.add, events, moments)
+            await self._thread.write(self._database.add, events, moments)
         except DatabaseUnavailable:
             return
 
@@ -168,22 +175,3 @@ class History(Component):
             self._unsaved_events.pop(key, None)
         while self._unsaved_moments and self._unsaved_moments[0] in moments:
             self._unsaved_moments.popleft()
-        if self.storage_error:
-            log.info("the history can be written again: %s", self._database.path)
-            self.storage_error = None
-
-    async def _in_thread[T](self, work: Callable[..., T], *args: Any) -> T:
-        """Call a method of the database. A failure is logged once, and a damaged file deleted."""
-        loop = asyncio.get_running_loop()
-        try:
-            return await loop.run_in_executor(self._thread, work, *args)
-        except DatabaseUnavailable as error:
-            if not self.storage_error:
-                self.storage_error = str(error)
-                log.error(
-                    "the history can't be written; the node continues without it",
-                    extra={"reason": str(error)},
-                )
-            if error.corrupt:
-                await loop.run_in_executor(self._thread, self._database.delete)
-            raise

@@ -6,13 +6,11 @@ thread. If the disk is full from 16:20 to 16:25, those five minutes are lost, an
 
 import asyncio
 import contextlib
-import logging
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
-from gslb.common.tasks import SerialExecutor
+from gslb.common.database_thread import DatabaseThread
 from gslb.control.traffic.history.database import FILE, MetricsDatabase
 from gslb.control.traffic.history.models import (
     INTERVAL_S,
@@ -30,8 +28,6 @@ from gslb.runtime.context import NodeContext
 
 CLOSE_TIMEOUT_S = 1.0
 _REMOVED = "unused", None  # the health of a server that has left during the minute
-
-log = logging.getLogger("gslb.history")
 
 
 class ServerHistory(Component):
@@ -51,9 +47,13 @@ class ServerHistory(Component):
         self._traffic = traffic
         self._health = health
         self._database = MetricsDatabase(Path(context.directory.path) / FILE)
-        self._thread = SerialExecutor("server history")
+        self._thread = DatabaseThread(
+            "server history",
+            self._database.delete,
+            on_failure="the history of servers can't be written; traffic is unaffected",
+            on_recovery=f"the history of servers can be written again: {self._database.path}",
+        )
         self._read_lock = asyncio.Lock()  # so that a write waits for at most one query
-        self._error: str | None = None
         self._interval = Interval(int(context.unix_s()))
         self._counted: TrafficSample | None = None  # the interval includes all up to this sample
         self._stored: Mapping[ServerKey, ServerSample] = {}  # the last sample of each server
@@ -73,8 +73,8 @@ class ServerHistory(Component):
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_TIMEOUT_S):
                 await self._write_current()
-                await self._in_thread(self._database.close)
-        self._thread.shutdown(wait=False)
+                await self._thread.call(self._database.close)
+        self._thread.shutdown()
 
     async def read(self, request: HistoryRequest) -> HistoryReply:
         """Answer a request, including the current minute."""
@@ -83,8 +83,8 @@ class ServerHistory(Component):
                 await self._write_current()
             reply = HistoryReply(request)
             with contextlib.suppress(DatabaseUnavailable):
-                reply = await self._in_thread(self._database.read, request)
-            return replace(reply, error=self._error)
+                reply = await self._thread.call(self._database.read, request)
+            return replace(reply, error=self._thread.error)
 
     def _count(self, latest: TrafficSample) -> None:
         assert self._counted is not None
@@ -116,23 +116,4 @@ class ServerHistory(Component):
 
     async def _write(self, samples: Mapping[ServerKey, ServerSample]) -> None:
         with contextlib.suppress(DatabaseUnavailable):
-            await self._in_thread(self._database.add, samples, self._context.unix_s())
-            if self._error:
-                log.info("the history of servers can be written again: %s", self._database.path)
-                self._error = None
-
-    async def _in_thread[T](self, work: Callable[..., T], *args: Any) -> T:
-        """Call a method of the database. A failure is logged once, and a damaged file deleted."""
-        loop = asyncio.get_running_loop()
-        try:
-            return await loop.run_in_executor(self._thread, work, *args)
-        except DatabaseUnavailable as error:
-            if not self._error:
-                self._error = str(error)
-                log.error(
-                    "the history of servers can't be written; traffic is unaffected",
-                    extra={"reason": self._error},
-                )
-            if error.corrupt:
-                await loop.run_in_executor(self._thread, self._database.delete)
-            raise
+            await self._thread.write(self._database.add, samples, self._context.unix_s())
