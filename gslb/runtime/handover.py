@@ -23,8 +23,6 @@ from gslb.runtime.shared_memory import RateLimitMemory
 
 VARIABLE = "GSLB_HANDOVER"
 TLS_FILES = "tls_files"  # in `NodeContext.published`: the certificates and CAs that are in use
-# What a dry run writes to its standard error to get them. Other versions of gslb look for this, too.
-TLS_FILES_REQUEST = b"this version takes over tls_files\n"
 
 Key = tuple[int, str]  # the type of a socket, and the address to which it is bound
 
@@ -109,11 +107,11 @@ class Inherited:
 
 
 def ask_for_tls_files() -> None:
-    """Tell the predecessor, from a dry run, that this program knows the descriptor with the keys.
+    """Ask the predecessor, from a dry run, for the certificates and keys that it has in use.
 
-    Version 0.3.0 doesn't, and would leave it open for the commands of health checks and hooks.
+    Version 0.4.0 hands them over only if it finds exactly this line. Later versions always do.
     """
-    os.write(2, TLS_FILES_REQUEST)
+    os.write(2, b"this version takes over tls_files\n")
 
 
 def descriptors(context: NodeContext) -> list[int]:

@@ -97,9 +97,6 @@ class InPlaceRestart:
     def execute(self, old_workers: list[int]) -> None:
         """Replace this process with the new program. This returns only if `exec` fails."""
         standard_error.wait_until_written()
-        output = os.pread(self._output, os.fstat(self._output).st_size, 0)
-        if handover.TLS_FILES_REQUEST not in output:
-            self._context.published.pop(handover.TLS_FILES, None)
         for descriptor in handover.descriptors(self._context):
             os.set_inheritable(descriptor, True)
         try:

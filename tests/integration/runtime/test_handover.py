@@ -98,18 +98,11 @@ def test_what_nobody_takes_is_closed(context):
     assert inherited.lock is None
 
 
-@pytest.mark.parametrize(
-    ("program", "gets_keys"),
-    [("pass", False), ("from gslb.runtime.handover import ask_for_tls_files as ask; ask()", True)],
-    ids=["an older version", "this version"],
-)
-def test_only_a_successor_that_knows_the_keys_inherits_them(
-    context, monkeypatch, program, gets_keys
-):
+def test_the_successor_inherits_the_keys_in_use(context, monkeypatch):
     keys = context.published[TLS_FILES] = SealedMemory.of([b"key"])
     context.environment = {}
     inherited = []
-    monkeypatch.setattr(restart, "_command", lambda: [sys.executable, "-c", program])
+    monkeypatch.setattr(restart, "_command", lambda: [sys.executable, "-c", "pass"])
     monkeypatch.setattr(
         os, "execve", lambda *_: inherited.append(os.get_inheritable(keys.descriptor))
     )
@@ -118,7 +111,7 @@ def test_only_a_successor_that_knows_the_keys_inherits_them(
     in_place.start(0.0)
     until(lambda: in_place.ready(0.0), 30, "the dry run")
     in_place.execute([])
-    assert inherited == [gets_keys]
+    assert inherited == [True]
 
 
 def test_handover_from_an_unexpected_pid_is_ignored(context):
