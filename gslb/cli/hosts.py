@@ -146,9 +146,9 @@ def add(**host_values: Any) -> None:
     if options.is_empty:
         raise click.UsageError("missing: --edge, --region, --balancer or --host")
     with _cluster_folder() as folder:
-        layout = current_layout(folder)
-        add_hosts(layout, options)
         change = ClusterChange(folder)
+        layout = current_layout(folder, change.common)
+        add_hosts(layout, options)
         added = change.add(layout)
         config = change.check()
         change.commit()

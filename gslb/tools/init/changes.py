@@ -47,7 +47,7 @@ from gslb.tools.init.yaml_edit import YamlText
 from gslb.tools.yaml_values import flow
 
 
-def current_layout(folder: ClusterFolder) -> ClusterLayout:
+def current_layout(folder: ClusterFolder, common: CommonSettings) -> ClusterLayout:
     """Describe a cluster as far as needed to add to it. The servers of its regions are left out."""
     config = folder.config
     layout = ClusterLayout(folder.domain)
@@ -62,7 +62,7 @@ def current_layout(folder: ClusterFolder) -> ClusterLayout:
     checks = [pool.health.check for pool in pools if pool.health]
     checks += [region.check for region in config.regions.values() if region.check]
     layout.health_path = next((one.path for one in checks if isinstance(one, HttpCheck)), "/")
-    name = CommonSettings.of(folder.texts).pool  # another one may be that of a sign-on service
+    name = common.pool  # another one may be that of a sign-on service
     alike = [one.pools[name] for one in config.balancers.values() if name in one.pools] or pools
     limits = {server.max_connections for pool in alike for server in pool.servers}
     if len(limits) == 1:
