@@ -40,7 +40,7 @@ log = logging.getLogger("gslb.control")
 
 
 class _ProbeCounts(NamedTuple):
-    """The totals of the edges' probes at the last one that said that this region is held."""
+    """The counts of the edges' probes, as of the last probe that said that this region is held."""
 
     held: int = 0
     not_held: int = 0
@@ -51,9 +51,10 @@ class CatchUp:
     """Call `configure` with each Plan, and `evaluate` with each Status.
 
     Attributes:
-        knowledge: That of this node.
-        possibly_held: By service, the regions to which this node sends no clients because of that.
-        start_wait: For `Status.start_wait`. The doubt usually ends in time, and no request is refused.
+        knowledge: Whether this node is sure to know all holds.
+        possibly_held: By service, the regions to which this node sends no clients until it is sure.
+        start_wait: For `Status.start_wait`. After a start, requests wait instead of being refused,
+            because the node usually learns of the holds within seconds.
     """
 
     def __init__(
@@ -130,9 +131,10 @@ class CatchUp:
         return is_discovering or not self._witnesses.is_first_round_over
 
     def reported(self, now: float) -> Knowledge:
-        """Return what this node tells the others through Redis.
+        """Return the knowledge that this node reports through Redis.
 
-        If it was without Redis, it may have missed a hold as well. So it first listens again.
+        After an outage of Redis, even a running node may have missed a hold. So it reports SURE
+        only once it has heard the others again, or a starting node would rely on it too soon.
         """
         if not self._services or self.knowledge is not Knowledge.SURE:
             return self.knowledge
@@ -191,17 +193,17 @@ class CatchUp:
         self.start_wait = StartWait(until) if must_wait else None
 
     def _is_cleared_by_probes(self, now: float) -> bool:
-        """Whether an edge's probes have said that this region isn't held, and none has lately objected.
+        """Whether a probe has said that this region isn't held, and no recent one that it is.
 
         So a node that reaches neither Redis nor a witness still serves the clients that the edges
-        send it. Probes aren't signed, so they can end a doubt, but never begin a hold.
+        send it. Probes aren't signed, so they may let the node serve, but never set a hold.
         """
         rows, slots = self._context.scoreboard.counters, self._plans.series.slots
         count = partial(total, rows, slots, "gslb_http_edge_probe_holds_total")
         held, not_held = count(held="true"), count(held="false")
         if held != self._probes.held:
             self._probes = _ProbeCounts(held, not_held, now)
-        round_s = self._plans.config.probe.interval_s + PROBE_LAG_S  # every edge has had its turn
+        round_s = self._plans.config.probe.interval_s + PROBE_LAG_S  # all edges probe by then
         is_unopposed = now - max(self._probes.at, self._started_at) >= round_s
         return is_unopposed and not_held > self._probes.not_held
 
@@ -211,7 +213,10 @@ class CatchUp:
         return not here or any(here in regions for regions in usual)
 
     def _new_entries(self) -> list[Override]:
-        """Return the overrides since the start. The stamp rules out a clock that was set back."""
+        """Return the overrides that were set since this node's start.
+
+        The stamp excludes restored ones, which look new if the clock was set back.
+        """
         return [
             one
             for one in self._overrides.overrides.entries.values()
@@ -232,8 +237,9 @@ class CatchUp:
     def _remember(self, peers: Mapping[str, Knowledge], now: float) -> None:
         """Save the edges that this node knows, and whether it is in doubt.
 
-        While one of them is away, the file's time is kept fresh. So a restart after a crash isn't
-        taken for an absence, which would then need an operator.
+        While one of these edges is unreachable, the file is rewritten every MARK_INTERVAL_S. After
+        a crash, the node can then tell that it was down too briefly to have missed a hold. Otherwise
+        it would refuse clients until that edge returns, or an operator steps in.
         """
         old = self._saved or SavedContact()
         if self.knowledge is Knowledge.LISTENING:
@@ -242,7 +248,7 @@ class CatchUp:
             new = SavedContact(old.edges, is_in_doubt=True, released=tuple(sorted(self._released)))
         else:
             edges = {one for one in (*peers, *self._members.known) if not is_region_node(one)}
-            # Without `edges`, one that was retired is told from a lost one only by its long silence.
+            # If the configuration lists no edges, one that `Members` has forgotten counts as retired.
             if self._plans.config.edges or not self._members.knows_enough(now):
                 edges |= self._awaited_edges()
             new = SavedContact(tuple(sorted(edges)))

@@ -50,7 +50,7 @@ class EdgeHolds:
         self._plan: Plan | None = None
         self._services: list[Service] = []
         self._saved = SavedServing()
-        # By service, the inputs with which another step would change nothing, because no timer runs.
+        # The last inputs of each service that has no timer running. The same inputs skip its step.
         self._settled: dict[str, object] = {}
         self._orders: Mapping[str, Mapping[str, Orders]] = {}
         self._orders_inputs: object = None
@@ -82,9 +82,9 @@ class EdgeHolds:
         """Take one step for each service.
 
         Args:
-            status: With the overrides, but without patience.
+            status: See Sighting.
             pools: The pools that the regions report as lost.
-            kept_elsewhere: Each lost `service@region` that keeps its clients at another edge.
+            kept_elsewhere: Each lost `service@region` to which another edge still sends clients.
             now: The time on the monotonic clock.
             hears_edge: See Sighting.
             is_isolated: Likewise.
@@ -129,7 +129,7 @@ class EdgeHolds:
         self._save()
 
     def _read_orders(self) -> Mapping[str, Mapping[str, Orders]]:
-        """They change only with the overrides, or when one of these is about to expire, or has."""
+        """Return the orders. They are cached until an override changes, nears its end or expires."""
         now_ms = self._context.now_ms()
         entries = list(self._overrides.overrides.entries.values())
         ending = [
@@ -161,7 +161,7 @@ class EdgeHolds:
         )
         has_room = len(self._overrides.active()) + len(holds) <= OVERRIDES_MAX
         is_manual = math.isinf(self._plan.regions[region].failback_s)
-        # That must not cut short the delay of another service.
+        # A hold of the whole region would also move the clients of a service whose delay still runs.
         is_awaited = any(record.of(region).stage in KEPT for record in self.records.values())
         if is_regional and (not has_room or (is_manual and not is_awaited)):
             epochs = [hold.continues for hold in holds.values()]
@@ -171,7 +171,7 @@ class EdgeHolds:
     def _decide_provisional_holds(
         self, losses: Mapping[Pair, Loss], status: Status, now: float
     ) -> None:
-        """Share or withdraw the holds that 0.4.0 had kept to this edge. Until then, they apply here."""
+        """Share or withdraw the unconfirmed holds that 0.4.0 has saved. They apply only at this edge."""
         for hold in self._overrides.active():
             if not isinstance(hold, Hold) or hold.is_confirmed:
                 continue
@@ -207,7 +207,8 @@ class EdgeHolds:
             service_key(service, region) if region in partly_there else region
             for service, region in gone
         )
-        # Of three regions, an idle standby must be held at once if a drain passes it over.
+        # The loss of an idle standby is urgent only with three or more regions. A drain of the
+        # primary would then skip it, and the proof for its hold must be ready.
         self._witnesses.is_urgent = any(
             self.records[service.name].of(region).stage is not Stage.IDLE
             or len(service.regions) > 2
@@ -232,7 +233,7 @@ class EdgeHolds:
         return {key: math.ceil(one.left_s) for key, one in self._regions() if one.stage in _WAITING}
 
     def doubts(self) -> dict[str, Doubt]:
-        """Return why each `service@region` isn't held that is lost, and past its delay."""
+        """Return each lost `service@region` that isn't held despite its delay, with the reason."""
         return {key: one.doubt for key, one in self._regions() if one.doubt}
 
     def with_clients(self) -> dict[str, tuple[str, ...]]:
@@ -282,7 +283,7 @@ class EdgeHolds:
                 stage, epoch=saved.taken_out.get(key), was_seen_lost=key in seen_lost
             )
             by_service.setdefault(target.service, {})[target.region] = record
-        # The regions may be starting together with this edge.
+        # The regions may be starting together with this edge, so give them RETURN_TOGETHER_S.
         self.records = {
             name: ServiceRecord(
                 regions, saved.epochs.get(name, NO_EPOCH), unserved_at=time.monotonic()

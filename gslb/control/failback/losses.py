@@ -20,8 +20,8 @@ class Losses:
     """Builds the `Loss` of each service and region. proof.py judges them.
 
     Attributes:
-        heard_edges: The other edges that vote if the configuration lists none. None is forgotten
-            during a loss, or a long partition would leave this side with a majority.
+        heard_edges: The other edges that vote if the configuration lists none. While a region is
+            lost, silent ones stay, or a long partition would give the minority side a majority.
     """
 
     def __init__(
@@ -86,7 +86,7 @@ class Losses:
         _, region = pair
         views = self._views(region)
         down = _seeing(State.DOWN, views) | _seeing(State.DOWN, self._checks.votes(*pair))
-        if region in self._regions.blocked:  # its own host is heard, and has been overruled
+        if region in self._regions.blocked:  # only vantages on the region's own host still reach it
             down |= views.keys() & self._regions.shared_hosts[region]
         return down
 
@@ -129,7 +129,8 @@ class Losses:
             return now
         if probes.tracker.recovering:
             return None
-        # If this edge was outvoted until now, its earlier failures were those of its own path.
+        # If other vantages saw the region up until now, this edge's earlier failures were caused by
+        # its own network path, and must not count towards the delay.
         was_outvoted = probes.tracker.state is State.DOWN and now - probes.tracker.since > FRESH_S
         return now if was_outvoted else probes.last.failing_since or now
 

@@ -53,9 +53,9 @@ def next_knowledge(
 
     Args:
         own: What it knew until now.
-        peers: What the nodes know whose present overrides it has.
-        is_edge: Only edges begin holds. After a restart of the whole cluster, they together have all
-            of them. A region node waits for their word, since they may know of edges that it doesn't.
+        peers: The knowledge of each node whose current overrides it has received.
+        is_edge: Only edges set holds, so an edge that hears all others knows all holds. A region
+            node waits until an edge is SURE, since its own list of edges may be incomplete.
         hears_all_edges: Whether the peers include every edge that may have run meanwhile.
         is_listening: Whether it may yet hear further nodes, because it has just started.
     """
@@ -74,14 +74,14 @@ def possibly_held(
     Args:
         services: Those with a manual failback.
         held: `Status.held`.
-        released: Each region and `service@region` of which the node is sure after all.
+        released: Each region and `service@region` that the node has since learned isn't held.
     """
     found = {}
     for service in services:
         known = held.get(service.name, ())
         usual = list(filter(service.has_manual_failback_in, usual_regions(service, known)))
-        # Only an operator's failback leads away from the last standby. A drained standby, though,
-        # may have been undrained and taken over.
+        # If only one region isn't held, it had nowhere to fail over to, so no edge has held it. The
+        # exception is a primary whose standby was drained: that may have been undrained since.
         if len(service.regions) - len(known) < 2:
             is_standby = set(usual).isdisjoint(usual_regions(service, held=()))
             if is_standby or not known:
@@ -99,7 +99,7 @@ def possibly_held(
 def released_by(
     commands: Iterable[Override], services: Iterable[Service], held: Mapping[str, Sequence[str]]
 ) -> Iterator[str]:
-    """Yield each `service@region` that an operator has chosen, by the entries since the doubt began.
+    """Yield each `service@region` that an operator has put into use since this node's start.
 
     That is a region which was undrained, or which takes over from one that was drained.
     """

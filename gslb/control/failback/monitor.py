@@ -103,8 +103,8 @@ class FailbackMonitor(Component):
         """Time the failures in `status`, which was resolved from `facts`, and begin holds.
 
         Returns:
-            The facts with patience and with the present overrides, which the caller must resolve
-            before it publishes a Status. None if there is no patience, and no override has changed.
+            The facts with any new holds, and with the failing regions that keep their clients for
+            now. The caller must resolve them before it publishes a Status. None if there are neither.
         """
         self.catch_up.evaluate(status, now)
         at_edges = self._failovers_at_edges(status, now)
@@ -132,7 +132,7 @@ class FailbackMonitor(Component):
         return replace(facts, overrides=overrides, kept=kept, doubts=doubts)
 
     def _failovers_at_edges(self, status: Status, now: float) -> dict[str, int]:
-        """Return `Status.failovers_in_s` by the reports of other edges. The first one decides."""
+        """Return `Status.failovers_in_s` from the other edges' reports: the soonest of each."""
         soonest: dict[str, int] = {}
         for edge in self._members.of_region("", now):
             if now - edge.current_at(FAILOVERS) > FRESH_S:

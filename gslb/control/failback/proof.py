@@ -8,14 +8,14 @@ failed. In the last two cases, other clients go on writing to the primary. So it
 2. Without witnesses, most voters see the loss. A silent voter counts against it.
 3. With witnesses, one of them reaches this edge, so clients do, too. A majority can't replace this,
    because most voters may share the site that is cut off. It is then enough that most voters see the
-   loss, or that no other edge still has the region.
+   loss, or that no other edge still sees the region up.
 
 For example, two sites have an edge and a region each, and the standby's edge has lost the primary:
 
     what has failed          a witness reaches   the other edge            the primary is
     the primary's power      this edge           is silent                 held
     the standby's uplink     nobody              is silent                 not held
-    the link between them    both edges          still has the primary     not held
+    the link between them    both edges          reaches the primary       not held
 """
 
 import math
@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from gslb.common.text import some_names
 
-# For this long, an edge's answer counts although no newer one arrives. Lost packets must not end it.
+# How long another edge's "the region is up" prevents a hold, so that a few lost packets allow none.
 OBJECTION_S = 20.0
 # The witnesses ask once a second. After this time, they have also tried the other edges repeatedly.
 SETTLED_S = 4.0
@@ -56,7 +56,7 @@ class Loss:
         failing_since: When its checks began to fail. None if they pass again, but not yet `rise` times.
         is_self_reported: The region says that it has no servers or certificate, or is stopping.
         votes: How many of the `voters` see it down.
-        objectors: The other edges that have lately said that they still have it.
+        objectors: The other edges that have lately reported it up.
         uplink: None without witnesses.
         round_s: The time in which this edge checks the region again; 0 if it has responded.
     """
@@ -89,7 +89,7 @@ class Doubt(NamedTuple):
 
 
 def doubt_after_start(loss: Loss) -> Doubt:
-    """Return the doubt of rule 36."""
+    """Return why a region isn't held that hasn't answered since this edge's start (rule 36)."""
     text = "it hasn't answered since that edge started, so the link may not be open yet"
     return Doubt(text, loss.since, was_never_reached=True)
 

@@ -7,8 +7,9 @@ before that is published. So the hold is set in the same evaluation that moves t
        └─────drain──► DRAINED ──another one serves─► TAKEN_OUT ──expiry───► HELD
 
 A region is held only when its clients really go elsewhere, because its data is stale from then on.
-So neither an idle standby is held, nor a region whose clients have nowhere to go. But a standby is
-held if it is lost when the clients would move to it: it would otherwise take them from the next one.
+So neither an idle standby is held, nor a region whose clients have nowhere to go. But if the first
+standby is down when the primary fails, the clients go to the second, and the first is held, too.
+Otherwise it would get them when it recovers, without the data that they have written since.
 
 The holds themselves are overrides, which all nodes share (control/overrides/holds.py). The record's
 *epoch* is the stamp of the newest override that it has seen for the service. It tells an edge that
@@ -32,8 +33,8 @@ from gslb.steering.standbys import regions_with_clients
 # After a time in which no region could serve, the clients stay where they were for this long.
 # Otherwise chance would decide which region is held after they have all restarted or failed together.
 RETURN_TOGETHER_S = 10.0
-# The shortest delay for a region that reports that it drains. If an operator has drained it there,
-# the override arrives by then, and must not be replaced.
+# The shortest failover delay for a region that reports that it is draining. If an operator's drain
+# is the cause, that override reaches this edge within this time, and no hold replaces it.
 SELF_DRAIN_S = 5.0
 
 
@@ -42,9 +43,9 @@ class Stage(Enum):
 
     IDLE = auto()  # it has no clients
     SERVING = auto()
-    UNCHECKED = auto()  # its health is unknown, and a standby must not win by answering sooner
+    UNCHECKED = auto()  # not checked yet; it keeps its clients even if a standby is up first
     FAILING = auto()  # it is lost, and its `failover_delay` runs
-    UNPROVEN = auto()  # the delay is over, but the fault may be this edge's own
+    UNPROVEN = auto()  # the delay is over, but the fault may be in this edge's own network
     NEVER_REACHED = auto()  # it is lost, but has never answered this edge (rule 36)
     STRANDED = auto()  # it is lost, and no other region can take its clients
     VACATED = auto()  # its clients left without a hold, as in a drill; it is held if it is lost
@@ -66,9 +67,11 @@ class RegionRecord:
         timer: Its recent failures, while it has clients.
         left_s: What is left of the delay, while it is FAILING.
         doubt: Why it isn't held, while it is UNPROVEN, NEVER_REACHED or VACATED.
-        epoch: That of its Orders, while it is TAKEN_OUT. An undrain changes it, but no expiry.
-        disputed_at: When another edge last had it, while it was lost here.
-        was_seen_lost: This edge has seen it fail, and has learned nothing since, as after a restart.
+        epoch: `Orders.epoch`, while it is TAKEN_OUT. If the override ends and this is unchanged, it
+            has expired, and the region is held. An undrain would have changed it.
+        disputed_at: When another edge last saw it up, while this edge saw it down.
+        was_seen_lost: This edge has seen it fail, and not recover. It is saved, so that after a
+            restart the edge doesn't mistake the outage for a link that was never open.
     """
 
     stage: Stage = Stage.IDLE
@@ -90,7 +93,7 @@ class ServiceRecord:
     Attributes:
         regions: By name. Those that are missing are IDLE.
         is_current: False until the first step after a start, or after the service was added.
-        unserved_at: When no region could serve it last.
+        unserved_at: The last time at which no region could serve it.
     """
 
     regions: Mapping[str, RegionRecord] = field(default_factory=dict)
@@ -110,10 +113,10 @@ class Sighting:
     """What an edge sees of one service now. All keys are names of regions.
 
     Attributes:
-        status: With the overrides and `held`, but without patience.
+        status: With the overrides and `held`. Regions in KEPT stages still have their true states.
         losses: For each region that `is_lost` in that Status.
-        never_reached: The regions of which this edge knows only silence since its start (rule 36).
-        kept_elsewhere: The lost regions that still have their clients at another edge.
+        never_reached: The regions that haven't answered this edge since its start (rule 36).
+        kept_elsewhere: The lost regions to which another edge still sends the clients.
         hears_edge: Whether another edge reports through Redis, so that `kept_elsewhere` is complete.
         is_isolated: This edge reaches no region, so the states are only the last known ones.
     """
@@ -154,14 +157,16 @@ def _epoch(seen: Sighting) -> Stamp:
 def _caught_up(service: Service, record: ServiceRecord, seen: Sighting) -> ServiceRecord:
     """Correct a record that is new, or was saved before the last change of the overrides.
 
-    The clients then belong to the first region that isn't held, even if that isn't up yet: what they
-    write to the standby would be missing there. Of several active regions, one may just start late.
+    The edge then assumes that the first region that isn't held has the clients, even if it isn't up
+    yet, so that they can't move to the standby without a hold. It assumes nothing of a service with
+    several active regions, since one of these may just be starting late.
     """
     if record.epoch == _epoch(seen):
         return record
     usual = _regions_until_next_hold(service, seen.status, seen.status.held.get(service.name, ()))
     if seen.hears_edge and (saved := record.epoch):
-        # An operator may have ended the hold of a region that is still lost. The other edges know.
+        # A region that was undrained while it is still down has no clients yet. If it does have
+        # them, the other edges will say so.
         usual = [one for one in usual if one not in seen.losses or seen.orders[one].epoch <= saved]
 
     def is_still_true(name: str, one: RegionRecord) -> bool:
@@ -221,9 +226,10 @@ class _Step:
                 elif stage is not before.stage:
                     self.regions[name] = RegionRecord(stage)
             elif before.stage is Stage.TAKEN_OUT and before.epoch == orders.epoch:
-                self._hold(name, orders.epoch)  # it has expired while this edge was away
+                self._hold(name, orders.epoch)  # the override expired while this edge was away
             elif before.stage in {Stage.TAKEN_OUT, Stage.HELD}:
-                # If it is still lost, the operator wants its clients back once it has recovered.
+                # An operator has undrained it. If it is still down, it gets its clients back when
+                # it recovers, and isn't held again for the same outage.
                 self.regions[name] = _IDLE
 
     def _stage_while_stopped(self, name: str, before: Stage, stop: Stop) -> Stage:
@@ -232,7 +238,7 @@ class _Step:
             return Stage.IDLE
         if stop is Stop.LEASE:
             return Stage.VACATED
-        if name not in self._held and name in self._takers():  # the weight 0, as a last resort
+        if name not in self._held and name in self._takers():  # it serves despite the weight 0
             return before if before in WITH_CLIENTS else Stage.SERVING
         if before in {Stage.TAKEN_OUT, Stage.HELD} or is_replaced(*arguments):
             return Stage.TAKEN_OUT
@@ -253,7 +259,7 @@ class _Step:
                 self.regions[name] = RegionRecord(Stage.STRANDED if loss else Stage.SERVING)
 
     def _is_in_use(self, name: str) -> bool:
-        """Whether another edge sends clients to a lost region. This one must then do the same."""
+        """Whether another edge sends clients to a lost region. All must, or writes would be split."""
         loss = self._seen.losses.get(name)
         if loss is None or not (loss.is_disputed or name in self._seen.kept_elsewhere):
             return False
@@ -265,7 +271,7 @@ class _Step:
         is_unknown = name in self._seen.never_reached
         was_seen_lost = before.was_seen_lost if is_unknown else loss is not None
         if loss is not None and not was_seen_lost:
-            has_standby = len(self.regions) - len(self._held) > 1  # else a drain is no remedy
+            has_standby = len(self.regions) - len(self._held) > 1  # or no drain would help
             doubt = doubt_after_start(loss) if has_standby else None
             return RegionRecord(Stage.NEVER_REACHED, doubt=doubt)
         states = {one: self._state(one) for one in self.regions}
@@ -282,9 +288,10 @@ class _Step:
         left_s = 0.0 if before.stage is Stage.UNPROVEN else delay_s - timer.failed_s(now)
         disputed_at = before.disputed_at
         if not loss.is_disputed:
-            # A broken link must not use up the delay of a brief failure that comes later.
+            # The delay counts from when the other edges stopped seeing the region up. Otherwise,
+            # after a long partition, a brief real failure would cause a failover at once.
             left_s = max(left_s, disputed_at + delay_s - now)
-        elif now - loss.since > SETTLED_S:  # until then, the other edge may just be slower
+        elif now - loss.since > SETTLED_S:  # until then, the other edge may not have noticed yet
             disputed_at = now
         lost = RegionRecord(Stage.FAILING, timer, disputed_at=disputed_at, was_seen_lost=True)
         if left_s > 0:
@@ -305,7 +312,7 @@ class _Step:
         for name in lost:
             one = self.regions[name]
             if name not in self._takers(with_clients):
-                self.regions[name] = _IDLE  # another region would have them even if it were up
+                self.regions[name] = _IDLE  # it would get no clients even if it were up
             elif must_stay:
                 self.regions[name] = replace(one, stage=Stage.STRANDED, doubt=None)
             elif not self._service.has_manual_failback_in(name):
@@ -324,7 +331,7 @@ class _Step:
                 self.regions[name] = RegionRecord(Stage.VACATED, doubt=doubt)
 
     def hand_over(self, now: float) -> None:
-        """Note which regions have the clients now, and hold the standbys that miss their turn."""
+        """Record which regions have the clients now, and hold lost standbys that were skipped."""
         if self._seen.is_isolated or self._in({Stage.STRANDED}):
             return
         had_clients = set(self._record.in_stages(WITH_CLIENTS))
@@ -343,14 +350,15 @@ class _Step:
             stage = self.regions[name].stage
             if name not in takers and stage in WITH_CLIENTS:
                 self.regions[name] = _IDLE
-            # A standby whose health is unknown was perhaps never up.
+            # A standby that hasn't been checked may never have served, so it must not be held later.
             elif name in takers and stage is Stage.IDLE and self._state(name) is not State.UNKNOWN:
                 self.regions[name] = RegionRecord(Stage.SERVING)
 
     def _passed_over(self, had_clients: Collection[str], takers: Collection[str]) -> Iterator[str]:
         """Yield the lost standbys that would take all clients from `takers` if they recovered.
 
-        They come in the order of their turns, which end with one that the caller doesn't hold.
+        They come in the order of failover. If the caller doesn't hold one, because its loss isn't
+        proven, that one gets the clients, and no later standby is yielded.
         """
         waiting = [
             name

@@ -1,8 +1,8 @@
 """What a region node does for a manual failback: it reports its lost pools, and waits for a hold.
 
-Rule 34 has one exception here. A region's only node can't learn of a hold without Redis or witnesses.
-It forwards requests anyway, but only while the edges' probes find it without servers, and only after that has
-lasted for the whole `failover_delay`.
+A region forwards requests to the standby only once it is held (rule 34), with one exception. Without
+Redis and witnesses, a region's only node can't learn of the hold. So it assumes one when the edges'
+probes have found it without servers for the whole `failover_delay`.
 """
 
 import math

@@ -26,7 +26,7 @@ class Stop(Enum):
 
 
 class Orders(NamedTuple):
-    """What the overrides say about a service in a region.
+    """What the overrides say about a service in a region: whether it may have clients.
 
     Attributes:
         epoch: The stamp of the newest entry for it, including tombstones. An expiry doesn't change it.

@@ -6,7 +6,7 @@ or only the path between them. A resolver elsewhere can:
     the witness reaches    which means
     not this edge          this site is cut off
     only this edge         the other sites are dead to clients, too
-    another edge           its answer counts: if it still has the region, only a path has failed
+    another edge           its answer counts: if it sees the region up, only a path has failed
 
 A query is for a new name in a zone that only the asked edge serves (config/compile/
 witness_zones.py), so no cache can answer it. That edge's DNS worker passes it to this component
@@ -101,7 +101,7 @@ class _Edge:
         alive_at: When it last answered or asked. At first, every edge is taken to be alive.
         merged_digest: Of the holds that were last merged, or needed no merging.
         merged_at: When the query for those holds was sent.
-        knowledge: What it said of them.
+        knowledge: Whether it was sure to know all holds.
     """
 
     name: str
@@ -116,7 +116,7 @@ class _Edge:
 
 @dataclass(slots=True)
 class _Failure:
-    """Since when a witness hasn't brought this edge's own answer, and whether it responds at all."""
+    """Since when a witness can't reach this edge, and when the witness itself last responded."""
 
     since: float
     responded_at: float = -math.inf
@@ -344,7 +344,7 @@ class Witnesses(Component):
     # Problems
 
     async def _record_failure(self, witness: Witness, own: _Edge, asked_at: float) -> None:
-        """Find out whether a witness that hasn't brought this edge's own answer responds at all.
+        """Find out whether a witness that can't reach this edge is itself down.
 
         A resolver that can't reach a name server may be silent, too. So it is asked without
         recursion, to which it responds at once, if only with a refusal.

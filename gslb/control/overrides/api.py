@@ -133,9 +133,10 @@ class OverrideApi(Component):
         return replace(response, effects=[*earlier, *response.effects])
 
     async def _wait_for_reports(self, body: OverrideRequest) -> None:
-        """Wait until it is known whether the regions that a change relies on have just failed.
+        """Wait for fresh reports from the regions that would get the clients: they may just have failed.
 
-        A drill is checked again at each renewal, and the clients of a failing region can't wait.
+        A drill doesn't wait, because each renewal is checked again. Nor does the drain of a failing
+        region, whose clients are getting errors.
         """
         failing = self._failing()
         region = OverrideTarget.parse(body.target).region
@@ -151,7 +152,7 @@ class OverrideApi(Component):
             await self._evidence.wait_for_reports(others)
 
     async def _earlier_failures(self, request: OverrideRequest) -> list[Effect]:
-        """Say what was failing when the override was set that a request ends."""
+        """For an undrain or the like, warn of what was failing when the target was taken out."""
         if self._evidence is None or not request.is_removal or request.lease:
             return []
         problems = await self._evidence.hidden_problems(request.target)

@@ -208,8 +208,9 @@ class OverrideControl(Component):
         self._evaluate()
 
     def complete_maintenance(self, maintenance: Maintenance) -> None:
-        """End one whose time is up and whose servers are back, during an evaluation."""
-        # It keeps its stamp, so it goes on at the nodes that know of an outage or of an extension.
+        """End a maintenance whose time is up and whose servers are back. Call it in an evaluation."""
+        # Without a new stamp, the end applies only to this node. Nodes that still see an outage stay
+        # in maintenance, and an extension that this node has missed still wins.
         self.overrides.entries[maintenance.key] = over = replace(maintenance, is_over=True)
         self._save()
         if self._context.role == "edge":
@@ -307,14 +308,15 @@ class OverrideControl(Component):
         self._save()
 
     def _forestall_holds(self, ended: Override, epochs: Epochs) -> None:
-        """Leave tombstones for the holds that an override would have left when it expires.
+        """Cancel in advance the holds that a timed override would have become at its expiry.
 
-        An edge that doesn't hear of this change still sets them then: see `hold`. The tombstones
-        are just newer than those holds, so they end no other hold that is still on its way here.
+        An edge that is cut off misses the removal of the override, and sets these holds anyway: see
+        `hold`. Tombstones with a slightly newer stamp overrule them when that edge returns, but no
+        hold that was set later, for a real failure.
 
         Args:
-            ended: It has been replaced or removed.
-            epochs: From before that.
+            ended: The override that an operator has just replaced or removed.
+            epochs: The entries from before that change.
         """
         now_ms = self._context.now_ms()
         active = [one for one in epochs.entries if one.is_active(now_ms)]

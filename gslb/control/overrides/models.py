@@ -30,8 +30,8 @@ from gslb.health.overrides import (
 from gslb.model.keys import StrictModel, doc
 from gslb.model.units import Duration, DurationRange
 
-# A command goes to each node in turn. With this header field, another has accepted its override, so it is
-# too late to wait for newer reports. Older nodes ignore a field, but would refuse a key in the body.
+# A command sends its override to each node in turn. It adds this header once one node has accepted it,
+# so that the others don't wait for fresh reports. Older nodes would refuse an unknown key in the body.
 ACCEPTED_FIELD = "X-Gslb-Accepted"
 WAITS_MAX = 64  # the commands that may wait for servers at the same time
 WaitId = Annotated[str, StringConstraints(strict=True, max_length=16, pattern=r"^[0-9a-f]{16}$")]
@@ -266,8 +266,8 @@ OVERRIDES: ReportField[tuple[Override, ...]] = declare_field(
     default=(),
     from_any_region=False,
 )
-# These overrides are shared apart from the others. 0.4.0 ignores an unknown value, but it would have
-# a ticket for an unknown kind of override, for as long as the tombstone is kept.
+# These overrides are shared apart from the others. 0.4.0 ignores an unknown shared value, but it
+# would open a ticket for an unknown kind of override, for as long as the tombstone is kept.
 MAINTENANCE_OVERRIDES: ReportField[tuple[Maintenance, ...]] = declare_field(
     "maintenance_overrides",
     Annotated[tuple[Maintenance, ...], Entries(OVERRIDES_MAX * (TOMBSTONES_PER_ENTRY + 1))],

@@ -18,7 +18,7 @@ HISTORY_TIMEOUT_S = 0.5  # a slow disk must not delay a change
 
 
 class RequestEvidence:
-    """Looks ahead to the next reports, back into the history, and at services that share a pool.
+    """Waits for fresh reports, looks up past failures, and finds services that share a failing pool.
 
     Args:
         what_if: Knows the reports.
@@ -51,10 +51,10 @@ class RequestEvidence:
     def with_shared_pools(
         self, failing: FailingServices, servers: ServerOutlook
     ) -> FailingServices:
-        """Add the services whose pool fails the requests of others, unless it serves their own.
+        """Add the services that share a failing pool, unless their own requests succeed there.
 
-        A service has no requests in its standby, and so none that fail. This is reason enough for a
-        warning, but not for a refusal.
+        A standby gets no requests for a service, so only other services can show that its pool is
+        broken. That is enough for a warning, but not for a refusal.
         """
         expected = {
             region: {*servers.services_of(region, pools)} - self._what_if.served_services(region)

@@ -1,10 +1,10 @@
 """Bounds the queue inside a server that has no `max_connections`, while its checks time out.
 
 Most servers queue requests without a limit, and don't notice that a client has gone. After a peak,
-their queue can be longer than any client waits, and then never gets shorter. So such a server may
-hold what it held at its last passed check, such as long polls, plus what it answers in BACKLOG_S at
-its best recent rate. Further requests wait in the pool's queue, which drops them if their clients
-leave. By Little's law, this doesn't slow down a server that answers within BACKLOG_S.
+their queue can be longer than any client waits, and then never gets shorter. So its requests in
+flight are limited: to those at its last passed check, such as long polls, plus an *allowance* of what
+it answers in BACKLOG_S at its best recent rate. Further requests wait in the pool's queue, which drops
+them if their clients leave. By Little's law, this slows no server that answers within BACKLOG_S.
 
 For example, a server usually holds 2 requests. It can answer 5 a second, and gets 25 for 30 s:
 
@@ -19,8 +19,8 @@ node would soon allow the whole 30 s. So a limit rises only by a rate that has l
 as the limit has allowed, which is one pass through the server's queue.
 
 A check may also time out because it, or the database, is a little slow. Long polls would then fill the
-limit although they are in no queue. So a server with a limit also gets long checks, and one that passes
-renews what it may hold.
+limit although they are in no queue. So a server with a limit also gets long checks, and when one passes,
+the requests then in flight no longer count against the allowance.
 
 Clients that wait for less than BACKLOG_S still give up. load_shedding.py ends that kind of overload.
 """
@@ -62,8 +62,8 @@ class TemporaryLimiter:
 
     def __init__(self) -> None:
         self.limit: TemporaryLimit | None = None
-        self._usual: TemporaryLimit | None = None  # what it held at its last passed check
-        self._allowance = 0  # how many more it may hold
+        self._usual: TemporaryLimit | None = None  # its requests in flight at its last passed check
+        self._allowance = 0  # how many more it may have
         self._until = -math.inf
         self._has_passed_late = False
         self._samples: list[_Sample] = []  # of the last RECENT_S, or the last two
@@ -97,7 +97,7 @@ class TemporaryLimiter:
         if now >= self._until or self._usual is None or not self._best_rate(ANSWERS_MIN):
             self.limit, self._allowance = None, 0
             return
-        # It never falls. A limit can lower the rate, which would lower the limit, and so on.
+        # The allowance never falls. A limit can lower the rate, which would lower the limit, and so on.
         best_per_s = self._best_rate(max(ANSWERS_MIN, self._allowance))
         self._allowance = max(self._allowance, math.ceil(best_per_s * BACKLOG_S))
         self.limit = self._usual._replace(requests=self._usual.requests + self._allowance)
@@ -106,9 +106,9 @@ class TemporaryLimiter:
         samples = self._samples
         if samples and now - samples[-1].at < STEP_S:
             return
-        if samples and answers < samples[-1].answers:  # it has got new counters
+        if samples and answers < samples[-1].answers:  # the counters were reset
             samples.clear()
-        # The two ends of an idle time are enough, and most servers of a large region are idle.
+        # Keep only the first and last sample of an idle period: most servers of a large region idle.
         if len(samples) > 1 and samples[-2].answers == answers:
             samples.pop()
         samples.append(_Sample(now, answers))

@@ -132,7 +132,7 @@ class MaintenanceApi(Component):
         return list(services.values())
 
     def _check_nodes(self) -> None:
-        """An older region node would go on serving, and an older edge would fail over."""
+        """Refuse if a node is too old: a region would go on serving, and an edge would fail over."""
         check_reach(self._members, "services")
         now = time.monotonic()
         known = (one for one in self._members.known.values() if not one.has_left)

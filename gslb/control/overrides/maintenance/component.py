@@ -117,7 +117,7 @@ class MaintenanceControl(Component):
     def _missing_pools(
         self, plan: Plan, services: AbstractSet[str], status: Status
     ) -> set[tuple[str, str]]:
-        """Return each service with the covered pools for lack of which its requests would fail."""
+        """Return each service and pool without servers that would fail requests after the end."""
         if plan.balancer is None or status.is_withdrawn:  # then the region's other nodes serve
             return set()
         empty = {name for name in covered_pools(plan, services) if not self._serves(name, status)}

@@ -23,7 +23,7 @@ def whole_service(plan: Plan, name: str, field: str) -> Service:
     if service is None or service.home:
         names = [key for key, one in plan.services.items() if not one.home]
         raise ChangeRefused(str(UnknownName("service", name, names)), 404, field)
-    # One team's name must not stand for those of all teams.
+    # A claimed name shares its service with those of other teams, which would be affected, too.
     if service.takes_claims and service.name != name:
         raise ChangeRefused(f"this is possible only for all of {service.name}", 400, field)
     return service
