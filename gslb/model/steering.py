@@ -190,7 +190,7 @@ class Service:
         name: In lower case, without a trailing dot. A wildcard starts with ``*.``.
         chain: Its policies.
         fallback: The addresses to answer if ``when_all_down`` is "fallback".
-        overflow: For each region, the regions that take its clients while it is full.
+        overflow: For each region, the regions that take the clients that it gives up while it is up.
         chains_by_location: Chains that replace ``chain``, by keys like "country DE".
         urls: URLs that replace those of the regions, by region.
         failback_s: Like that of a region, but only for this service.

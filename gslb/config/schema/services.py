@@ -318,8 +318,9 @@ class ServiceSection(Section):
     overflow: dict[Name, tuple[Name, ...]] = Field(
         {},
         description=(
-            "by region, the regions that take its clients while it is full; the first one that is "
-            "up and has room is used; default: the policies choose"
+            "by region, the regions that take the clients that it gives up while it is up, as by "
+            "spillover or a lower weight; the first one that is up and has room is used; "
+            "default: the policies choose"
         ),
     )
     failback: RegionFailback = Field(
