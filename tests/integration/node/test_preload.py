@@ -137,7 +137,7 @@ def before_fork(role, listeners=1, has_http2=True):
         ("edge", 0, False, {DNS_SERVER}, {FRONT_DOOR, PROXY, HTTP2}),
         ("edge", 1, False, {DNS_SERVER, FRONT_DOOR, PROXY}, {HTTP2}),
         ("edge", 1, True, {DNS_SERVER, FRONT_DOOR, PROXY, HTTP2}, ONLY_IN_ROLE["region"]),
-        ("region", 1, True, {PROXY, HTTP2, "zstandard"}, {DNS_SERVER, FRONT_DOOR}),
+        ("region", 1, True, {PROXY, HTTP2}, {DNS_SERVER, FRONT_DOOR}),
     ],
 )
 def test_the_supervisor_imports_only_what_workers_need(role, listeners, has_http2, shared, unused):
@@ -147,16 +147,12 @@ def test_the_supervisor_imports_only_what_workers_need(role, listeners, has_http
 
 
 @pytest.mark.parametrize(
-    ("role", "planes", "unused"),
-    [
-        ("edge", ("dns_plane", "frontdoor_plane"), {"zstandard"}),  # an edge doesn't compress
-        ("region", ("region_plane",), set()),
-    ],
+    ("role", "planes"), [("edge", ("dns_plane", "frontdoor_plane")), ("region", ("region_plane",))]
 )
-def test_no_lazy_import_is_left_for_the_event_loop_of_a_worker(role, planes, unused):
+def test_no_lazy_import_is_left_for_the_event_loop_of_a_worker(role, planes):
     modules = [f"gslb.node.worker.{name}" for name in ("worker", *planes)]
     modules.append("gslb.control.health.prober_process")
-    code = EAGERLY.format(modules=", ".join(modules), exceptions=tuple(NOT_BEFORE_FORK | unused))
+    code = EAGERLY.format(modules=", ".join(modules), exceptions=tuple(NOT_BEFORE_FORK))
     reachable = set(run(code).split())
     assert HTTP2 in reachable  # only lazy imports lead to it
     assert reachable - before_fork(role) == set()

@@ -3,9 +3,9 @@
 import gzip
 import random
 import zlib
+from compression import zstd
 
 import pytest
-import zstandard
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -110,7 +110,7 @@ def decoder(name):
     """Of an independent kind: bytes in, all that can be known of the text out."""
     if name == "gzip":
         return zlib.decompressobj(wbits=31).decompress
-    return zstandard.ZstdDecompressor().decompressobj().decompress
+    return zstd.ZstdDecompressor().decompress
 
 
 @pytest.mark.parametrize("name", ["gzip", "zstd"])
@@ -162,4 +162,5 @@ def test_responses_that_overlap_or_are_abandoned_do_not_affect_each_other():
 @pytest.mark.parametrize("length", [20 << 20, CHUNKED])
 def test_zstd_stays_within_the_window_that_browsers_accept(length):
     frame = Compression(CompressionRule(level=9)).coder("zstd", length).feed([b"text"])
-    assert zstandard.get_frame_parameters(frame).window_size == 1 << 20
+    exponent, mantissa = divmod(frame[5], 8)  # the Window_Descriptor (RFC 8878 §3.1.1.1.2)
+    assert (1 << (10 + exponent), mantissa) == (1 << 20, 0)
