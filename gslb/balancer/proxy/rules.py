@@ -37,6 +37,7 @@ from gslb.balancer.routing.cors import Cors, choose_for_cors
 from gslb.balancer.routing.fixed_response import FixedResponse
 from gslb.balancer.routing.location import (
     LocationRewrite,
+    is_also_served_directly,
     location_path,
     names_paths,
     origins_of,
@@ -319,7 +320,8 @@ class Rules:
             yield _announce_coding
         if route.config.rewrite_location:
             if actions is not None and actions.location is not None:
-                yield partial(_undo_prefix, actions.location)
+                is_direct = is_also_served_directly(route.config, self._runtime.balancer)
+                yield partial(_rewrite_location if is_direct else _undo_prefix, actions.location)
             elif route.config.forward_host or any(
                 pool.state.pool.auto_host_rewrite for pool in pools
             ):

@@ -10,10 +10,11 @@ from collections.abc import Collection
 from itertools import product
 from urllib.parse import unquote_to_bytes
 
+from gslb.common.reuse import once_per_object
 from gslb.http.client_address import parse_address
 from gslb.http.request import Request, host_name
 from gslb.http.signed_urls import is_presigned
-from gslb.model import Server, ServiceNames
+from gslb.model import Balancer, Route, Server, ServiceNames
 from gslb.model.units import host_port
 
 # The groups are the scheme with the authority, if there is one, and the path.
@@ -119,6 +120,29 @@ class LocationRewrite:
         if has_client_prefix and len(self._client_prefix) > len(self._server_prefix):
             return path
         return self._client_prefix + path.removeprefix(self._server_prefix)
+
+
+def is_also_served_directly(route: Route, balancer: Balancer) -> bool:
+    """Return whether another route serves the paths to which a `rewrite.prefix` leads, as they are.
+
+    The application's cookies then need no copy, and a logout by that route wouldn't delete one.
+    """
+    assert route.rewrite is not None
+    assert route.rewrite.prefix is not None
+    path, direct = f"{route.rewrite.prefix.rstrip('/')}/*", _direct_routes(balancer)
+    return any((host, path, pool) in direct for host in (*route.hosts, "") for pool in route.pools)
+
+
+@once_per_object
+def _direct_routes(balancer: Balancer) -> set[tuple[str, str, str]]:
+    """Return the host, the path and the pool of each route without a rewrite."""
+    return {
+        (host, route.path or "/*", pool)
+        for route in balancer.routes
+        if route.rewrite is None
+        for host in route.hosts or ("",)
+        for pool in route.pools
+    }
 
 
 def location_path(head: bytes) -> bytes | None:

@@ -218,6 +218,12 @@ async def test_the_cookie_of_an_application_below_a_path_is_corrected(region, is
     assert (await region.ask("/app/admin/login")).fields["set-cookie"].endswith(f"s=1; Path={path}")
 
 
+async def test_no_copy_of_a_cookie_outlives_a_logout_by_a_route_without_the_rewrite(region):
+    routes = route("/app/*"), route("/*", rewrite={"prefix": "/app/"})
+    await region.run(*routes, reply=response(200, "Set-Cookie: s=1; Path=/app"))
+    assert (await region.ask("/login")).fields["set-cookie"] == "s=1; Path=/app"
+
+
 # `when: success`
 
 
