@@ -185,6 +185,26 @@ def test_a_maintenance_waits_for_stopped_servers_until_their_region_is_drained(n
     assert overrides(cluster) == [("drain", "dublin")]
 
 
+def test_a_maintenance_waits_for_the_main_pool_of_a_split_although_its_canary_runs(new_cluster):
+    cluster = new_cluster(servers_per_region=2)
+    configure(cluster)
+    file = cluster.file("dublin.yaml")
+    main, canary = file.get("balancer/pools/web/servers")
+    file.set("balancer/pools/web/servers", [main])
+    file.add("balancer/pools/canary", {"servers": [canary]})
+    file.set("balancer/routes", [{"match": {}, "pools": {"web": 95, "canary": 5}}])
+    without_alerts(cluster)
+    begin(cluster)
+    cluster.kill("dublin-web-1")
+    cluster.wait(4)
+    assert "pool web has no server in dublin" in refusal(cluster, NEAREST, "--end")
+
+    cluster.start("dublin-web-1")
+    cluster.kill("dublin-web-2")  # the main pool can take the canary's requests
+    cluster.wait(8)
+    cluster.output("maintenance", NEAREST, "--end")
+
+
 def test_a_pool_that_another_service_shares_still_fails_over_and_pages(new_cluster):
     cluster = new_pair(new_cluster)
     cluster.file("gslb.yaml").update("services", **{API: {"regions": [*REGIONS]}})

@@ -21,6 +21,7 @@ from dataclasses import replace
 
 from gslb.balancer.maintenance_scope import covered_pools, users_of_pools
 from gslb.balancer.routing.pool_services import distinct_routes
+from gslb.balancer.routing.split import is_depleted
 from gslb.control.cluster.members import Members
 from gslb.control.health.servers.view import ServerHealth
 from gslb.control.health.service_monitor import ServiceMonitor
@@ -28,7 +29,7 @@ from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.holds import HoldIndex
 from gslb.control.overrides.maintenance.models import MAINTENANCE, OUTAGES_MAX, Outage
 from gslb.control.plans.component import Plans
-from gslb.model import Plan, ServerKey, State, Status
+from gslb.model import Plan, ServerKey, Split, State, Status
 from gslb.model.maintenance import MaintenancePage
 from gslb.model.problems import Problem, Subject
 from gslb.runtime.component import Component, NodeSnapshot
@@ -117,15 +118,18 @@ class MaintenanceControl(Component):
     def _missing_pools(
         self, plan: Plan, services: AbstractSet[str], status: Status
     ) -> set[tuple[str, str]]:
-        """Return each service and pool without servers that would fail requests after the end."""
+        """Return each service and pool without servers that would fail or move requests."""
         if plan.balancer is None or status.is_withdrawn:  # then the region's other nodes serve
             return set()
         empty = {name for name in covered_pools(plan, services) if not self._serves(name, status)}
         if not empty:
             return set()
-        needed = empty.intersection(plan.balancer.tcp_pools).union(
-            *(route.missing_pools(empty) for route in distinct_routes(plan.balancer))
-        )
+        needed = empty.intersection(plan.balancer.tcp_pools)
+        for route in distinct_routes(plan.balancer):
+            needed |= route.missing_pools(empty)
+            # A canary can't take the requests of the main pool.
+            if isinstance(route.action, Split) and is_depleted(route.action.weights, empty):
+                needed |= empty.intersection(route.pools)
         return {(name, pool) for pool in needed for name in users_of_pools(plan)[pool]}
 
     def _serves(self, pool: str, status: Status) -> bool:
