@@ -26,7 +26,7 @@ from gslb.control.plans.changed_settings import changed_settings
 from gslb.control.plans.plan_comparison import large_changes
 from gslb.control.rollout.bundles.component import BundleSync
 from gslb.control.rollout.bundles.models import BundlePreview
-from gslb.control.rollout.client_precheck import access_findings, client_findings
+from gslb.control.rollout.client_precheck import client_findings, rollback_findings
 from gslb.control.rollout.component import Rollout
 from gslb.control.rollout.models import (
     CONFIGURATION,
@@ -183,7 +183,7 @@ class RolloutApi(Component):
 
         findings = credentials.credential_findings(plans.config, config, self._context.region)
         findings += _lockout(token_of(request), config)
-        check = access_findings if manifest.is_rollback else client_findings
+        check = rollback_findings if manifest.is_rollback else client_findings
         findings += await check(plans, config)
         if not manifest.is_rollback and config.balancers and plans.recent.sample():
             # Region nodes get no queries, so they compare with the even sample of clients.

@@ -45,20 +45,23 @@ async def client_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
             *lost_routes(plans.config, config),
             *unused_routes(plans.config, config),
             *_lost_certificates(plans, config, draft),
-            *StoredDomains.under(plans.config, plans.domain_services()).findings(config),
             *lost_claims(old, new, saved_claims(plans.state_directory)),
         ]
 
-    return [*await access_findings(plans, config), *await plans.in_thread(compare)]
+    return [*await rollback_findings(plans, config), *await plans.in_thread(compare)]
 
 
-async def access_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
-    """Return where `config` admits clients that are refused now. Even a rollback must accept these."""
+async def rollback_findings(plans: Plans, config: Config) -> list[ConfigFinding]:
+    """Return what even a rollback must accept: clients that it admits, and domains that it drops.
+
+    Domains are added between applies, so an earlier configuration may never have served them.
+    """
     old = plans.config
 
     def compare() -> list[ConfigFinding]:
         domains = StoredDomains.under(old, plans.domain_services())
-        return weaker_access(request_changes(*domains.as_aliases(old, config)))
+        changes = request_changes(*domains.as_aliases(old, config))
+        return [*weaker_access(changes), *domains.findings(config)]
 
     return await plans.in_thread(compare)
 

@@ -52,7 +52,7 @@ from gslb.control.cluster.nodes.worker_monitor import WorkerMonitor
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.plans.component import Plans
 from gslb.control.rollout import judgement, transitions
-from gslb.control.rollout.client_precheck import access_findings, client_findings
+from gslb.control.rollout.client_precheck import client_findings, rollback_findings
 from gslb.control.rollout.client_watch import ClientWatch
 from gslb.control.rollout.judgement import ISOLATED, QUIET_S
 from gslb.control.rollout.models import (
@@ -447,7 +447,7 @@ class Rollout(Component):
                 self.plans.config, config, self._context.region
             )
             if manifest.is_rollback:  # an emergency must not wait for probes and other questions
-                findings += await access_findings(self.plans, config)
+                findings += await rollback_findings(self.plans, config)
             else:
                 findings += await client_findings(self.plans, config)
                 findings += await self._precheck.findings(config)
@@ -792,7 +792,7 @@ class Rollout(Component):
         target = self.rollback_target()
         config = self._configs.get(target.version) or (await self.plans.read(target))[0]
         self.check_addresses(config)
-        findings = await access_findings(self.plans, config)
+        findings = await rollback_findings(self.plans, config)
         if target != self.plans.revisions.confirmed:
             region = self._context.region
             findings += credentials.credential_findings(self.plans.config, config, region)
