@@ -120,13 +120,20 @@ def _check_schemes(
 def _suggest_own_urls(
     name: str, cluster: ClusterFile, regions: Sequence[Source[RegionFile]]
 ) -> str:
-    """Suggest separate URLs for a service, with the schemes and ports of its regions."""
+    """Suggest separate URLs for a service, with the schemes and ports of its regions.
+
+    Those of a wildcard are wildcards, so that a redirect keeps the name that was asked for.
+    """
     urls = []
+    taken = {urlsplit(source.model.url).hostname for source in regions if source.model is not None}
+    wildcard = "*." if name.startswith("*.") else ""
     for source in regions:
         if source.model is not None and source.region in cluster.services[name].regions:
             parts = urlsplit(source.model.url)
             port = f":{parts.port}" if parts.port else ""
-            host = f"{source.region}.{name.removeprefix('*.')}"
+            host = f"{wildcard}{source.region}.{name.removeprefix(wildcard)}"
+            if host in taken:  # `gslb init` names the regions after the first service
+                host = f"{name.partition('.')[0]}-{host}"
             urls.append(f'{source.region}: "{parts.scheme}://{host}{port}"')
     answered = (
         "; the edges answer DNS queries for these names" if zone_of(name, cluster.zones) else ""

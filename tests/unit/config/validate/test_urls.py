@@ -8,7 +8,7 @@ from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
 from gslb.config.validate.notes import notes
 from gslb.errors import ConfigError
-from tests.support.config.config_file import ConfigFile
+from tests.support.config.config_file import ConfigFile, parse
 from tests.support.config.config_files import CLUSTER, EAST, FILES, WEST, write
 from tests.support.tls.certificates import Authority
 
@@ -171,3 +171,21 @@ def test_a_mode_that_was_not_chosen_is_noted(tmp_path, path, settings, noted):
     ConfigFile(tmp_path / "gslb.yaml").update(path, **settings)
     found = notes(load(tmp_path, environment={}))
     assert [note.partition(":")[0] for note in found if "`frontdoor.mode`" in note] == noted
+
+
+@pytest.mark.parametrize("name", ["api.example.com", "*.api.example.com"])
+def test_suggested_urls_are_not_those_that_the_regions_have(tmp_path, name):
+    write(tmp_path, FILES)
+    main, east = (ConfigFile(tmp_path / f"{one}.yaml") for one in ("gslb", "east"))
+    east.set("url", "http://east.api.example.com")
+    service = {"regions": ["east"], "http": {"routes": [{"match": {}, "pool": "web"}]}}
+    main.set("services", {"api.example.com": service, "*.api.example.com": dict(service)})
+    with pytest.raises(ConfigError) as raised:
+        load(tmp_path, environment={}, keys=KeyChecks(None, time.time()))
+    [problem] = (one for one in raised.value.problems if f" services.{name}: " in str(one))
+
+    main.update(f"services/{name}", **parse(problem.remedy.split("`")[1]))
+    config = load(tmp_path, environment={}, keys=KeyChecks(None, time.time()))
+    assert not [
+        note for note in notes(config) if str(note).startswith(f"{name}: the front door sends")
+    ]
