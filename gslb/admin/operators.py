@@ -217,8 +217,8 @@ def _authenticated_denial(request: AccessRequest, identity: Identity) -> Denial 
     """Return why a request with a valid token is refused; None if it is allowed."""
     if identity.scope == "domains":
         is_own = service_name(request.service) in identity.services
-        # The handlers of DOMAINS and DOMAIN leave other services out.
-        if request.path in {DOMAINS, DOMAIN, *OPEN_PATHS} or (
+        # The handlers of DOMAINS and DOMAIN leave other services out. No route means 404 or 405.
+        if request.path in {DOMAINS, DOMAIN, *OPEN_PATHS, ""} or (
             is_own and request.path in {SERVICE_DOMAINS, SERVICE_DOMAIN}
         ):
             return None
