@@ -39,7 +39,7 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.long_lists import in_turns
 
 # What a token for some services learns about the use of a name by anything else.
-IN_USE = "the name is in use for something else"
+IN_USE = "the name is in use for something else: only an operator can release it"
 
 
 class DomainsApi(Component):
@@ -106,7 +106,11 @@ class DomainsApi(Component):
         admission = self._store.admission
         use = admission.use_of(name)
         if (domain := self._store.domains.get(name)) and domain.service != service:
-            use = use or f"the name is a domain of {domain.service}"
+            is_gone = admission.refusal(domain.service) == NO_SERVICE
+            use = use or (
+                f"the name is a domain of {'the former service ' * is_gone}{domain.service}. To "
+                f"move it, first run `gslb domains remove {name}`, which deletes its certificate"
+            )
         if use and caller.scope == "domains":
             use = IN_USE
         return admission.refusal(service) or use

@@ -46,7 +46,7 @@ class StoredDomains:
 
     def _losses(self, new: Config) -> Iterator[tuple[str, str]]:
         for name, conflict in sorted(_conflicts(new, self.served).items()):
-            yield name, f"is no longer served as a domain of {self.served[name]}: {conflict}"
+            yield name, f"no longer served as a domain of {self.served[name]}: {conflict}"
 
     def as_aliases(self, old: Config, new: Config) -> tuple[Config, Config]:
         """Return both configurations with domains among the aliases, for comparing their guards.

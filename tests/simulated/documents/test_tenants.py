@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.simulation.bundles import apply, rollback_command, use_bundles
 from tests.simulation.certificate_authority import served_serial, use_automatic_certificates
 from tests.simulation.http_clients import request
 from tests.support.config.config_file import parse
@@ -23,6 +24,7 @@ ADD, LIST = re.findall(r"^\$ gslb (.+)\n(.+\n)", PAGE, re.MULTILINE)
 [GENERATE_TOKEN] = re.findall(r"^gslb (generate token .+)", PAGE, re.MULTILINE)
 [URL] = re.findall(r"^URL='https://[^/]+(.+)'", PAGE, re.MULTILINE)
 CALLS = re.findall(r'^curl .* -X (\w+) "\$URL(.*)"', PAGE, re.MULTILINE)
+[RENAMING] = re.findall(r"### Renaming a service\n.*?```sh\n(.*?)```", PAGE, re.DOTALL)
 SHOP = "shop.customer.example"
 REGIONS = ("dublin", "virginia")
 
@@ -85,9 +87,49 @@ def test_the_application_manages_domains_with_its_token(cluster):
             response = connection.getresponse()
             return response.status, json.loads(response.read())
 
+    assert call("PUT", f"/https://{SHOP}/")[0] == call("PUT", f"/{SHOP}/")[0] == 404
+    assert call("POST", f"/{SHOP}")[0] == 405
+
     statuses, (added, read, page, removed) = zip(*starmap(call, CALLS), strict=True)
     assert statuses == (201, 200, 200, 200)
     assert added["record"] == {"name": SHOP, "type": "CNAME", "value": "any.app.example.com"}
     assert added["challenge_record"]["name"] == f"_acme-challenge.{SHOP}"
     assert (read["state"], read["reason"]) == ("waiting", "add a CNAME to any.app.example.com")
     assert (page["domains"], removed["removed"]) == ([read], True)
+
+
+def test_domains_follow_a_renamed_service_and_a_rollback_asks_before_it_drops_them(new_cluster):
+    old, new = "old.example.com", "new.example.com"
+    names = [SHOP, "www.customer.example"]
+    cluster = new_cluster(region_count=1, servers_per_region=1)
+    ca = use_automatic_certificates(cluster)
+    ca.add_customer_dns()
+    service = {"regions": ["dublin"], "customer_domains": True}
+    cluster.file("gslb.yaml").update("", services={old: service}, reload={"canary": "0s"})
+    use_bundles(cluster)
+    cluster.start()
+    cluster.wait_ready()
+    cluster.output("domains", "add", *names, "--service", old)
+    cluster.file("gslb.yaml").set("services", {new: service | {"aliases": [old]}})
+    cname = {"name": "old", "type": "CNAME", "data": "new"}
+    cluster.file("gslb.yaml").update("zones/example.com", records=[cname])
+    apply(cluster, "--accept", f"domain-removed/{old}")
+
+    refusal = cluster.output("domains", "add", SHOP, "--service", new, exit_code=2)
+    assert re.search(
+        f"former service {old}.*`gslb domains remove {SHOP}`", " ".join(refusal.split())
+    )
+
+    listing, *changes = (shlex.split(one) for one in re.findall(r"gslb ([^|<]+)", RENAMING))
+    assert "| cut -d ' ' -f 1 >" in RENAMING
+    listed = [line.split(" ")[0] for line in cluster.output(*listing).splitlines()]
+    for command in changes:
+        cluster.output(*command, *listed)
+    for name in names:
+        ca.dns.records[name, "CNAME"] = [old]
+    cluster.until(lambda: all(served_serial(cluster, "dublin", one) for one in names), 90, poll_s=2)
+
+    finding = f"domain-removed/{new}/{SHOP}"
+    assert finding in cluster.output(*rollback_command(cluster), exit_code=2)
+    cluster.output(*rollback_command(cluster, "--accept", f"domain-removed/{new}"))
+    assert cluster.output("domains").split()[:3] == [SHOP, new, "conflict"]
