@@ -119,11 +119,14 @@ class DomainsApi(Component):
         known = caller.services or self._store.admission.config.services
         return ChangeRefused(str(UnknownName("service", service, known)), 404, "service")
 
+    def _require_current(self) -> None:
+        """Only an edge that has all changes can say that a name is missing or taken."""
+        if not self._store.is_current(time.monotonic()):
+            raise ChangeRefused("this edge may lack changes made at others: try again", 503)
+
     def _missing(self, text: str) -> ChangeRefused:
-        """Only an edge that has all changes can say that a domain doesn't exist."""
-        if self._store.is_current(time.monotonic()):
-            return ChangeRefused(text, 404, "domain")
-        return ChangeRefused("this edge may lack changes made at others: try again", 503)
+        self._require_current()
+        return ChangeRefused(text, 404, "domain")
 
     # Reading
 
@@ -182,9 +185,12 @@ class DomainsApi(Component):
             raise self._unknown(service, caller)
         if stored := self._stored(name, service):
             return self._details(stored, caller)
+        is_full = len(self._store.domains) >= DOMAINS_MAX
+        if is_full or name in self._store.domains:
+            self._require_current()
         if conflict := self._conflict(name, service, caller):
             raise ChangeRefused(f"{name} can't be added to {service}: {conflict}", 409)
-        if len(self._store.domains) >= DOMAINS_MAX:
+        if is_full:
             raise ChangeRefused(f"{name} can't be added: the limit is {DOMAINS_MAX:,} domains", 409)
         return self._details(Domain(name, service, int(self._context.unix_s())), caller)
 

@@ -131,6 +131,14 @@ def test_a_limited_token_manages_only_the_domains_of_its_service(cluster):
     assert names(cluster) == [BLOG, SHOP]
 
 
+def test_an_edge_that_may_lack_a_removal_does_not_call_a_name_taken(cluster):
+    cluster.output("domains", "add", SHOP, "--service", OTHER)
+    cluster.kill(*cluster.topology.stores)
+    cluster.wait(5)
+    own = f"/v1/services/{NEAREST}/domains"
+    assert [as_app(cluster, "PUT", f"{own}/{name}")[0] for name in (SHOP, OTHER)] == [503, 409]
+
+
 def test_many_new_domains_take_few_events_of_the_history(cluster, monkeypatch):
     monkeypatch.setattr("gslb.control.domains.events.PERIOD_S", 15.0)
     for number in range(SINGLE_MAX + 4):
