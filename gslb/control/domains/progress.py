@@ -82,6 +82,11 @@ class DomainProgress:
             return DomainState.WAITING
         return _DELAYS.get(self.delay, _DELAYS[OTHER])[0] if self.is_due else None
 
+    @property
+    def is_refused(self) -> bool:
+        """Whether the CA has named a cause that is taken to be the customer's."""
+        return self.delay in _DELAYS and self.delay not in {"", QUEUED, UNAVAILABLE, OTHER}
+
 
 def delay_of(kind: str) -> str:
     """Return `DomainProgress.delay` for the problem type with which the CA has refused a name."""

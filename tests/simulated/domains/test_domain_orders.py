@@ -1,15 +1,20 @@
 """Edges order the certificate of a domain once it leads here, within the limits of the CA."""
 
+import asyncio
+
 import dns.flags
 import dns.message
 import dns.rcode
+import pytest
 
 from gslb.config.files.zone_names import inside
+from gslb.control.certificates.acme.account import CaAccount
 from gslb.control.certificates.acme.models import OrderError, OrderProgress, RenewalWindow
 from tests.simulation.certificate_authority import DAY_S, served_serial, use_automatic_certificates
 from tests.simulation.cluster import address
 from tests.simulation.customer_dns import CustomerDns
 from tests.simulation.helpers import reload
+from tests.simulation.processes import clock
 from tests.simulation.trace import NEAREST
 
 OTHER = "other.example.com"
@@ -235,12 +240,53 @@ def test_faults_of_ours_are_one_problem_and_a_customer_who_has_left_is_none(new_
 
 def test_a_limit_that_a_domain_meets_delays_none_of_the_clusters_own_names(new_cluster):
     cluster, ca = started(new_cluster)
-    ca.refusals[BLOG] = OrderError("quota exceeded", DAY_S, is_temporary=True, kind="rateLimited")
+    ca.refusals[BLOG] = OrderError("too many new orders", DAY_S, kind="rateLimited")
     add_with_cname(cluster, ca, BLOG)
     until_shown(cluster, BLOG, "ordering: it is queued")
     cluster.file("gslb.yaml").add(f"services/{OTHER}", {"regions": ["dublin"]})
     reload(cluster)
     cluster.until(lambda: ca.orders_for(OTHER), 10, poll_s=1)
+
+
+def test_the_clusters_own_name_passes_the_domains_that_wait_for_a_slow_ca(new_cluster, monkeypatch):
+    call, line = CaAccount.call, asyncio.Lock()
+
+    async def slow_call(account, work):
+        async with line:
+            await asyncio.sleep(0 if work.func.__name__ == "register" else 1)
+            return await call(account, work)
+
+    cluster, ca = started(new_cluster)
+    monkeypatch.setattr(CaAccount, "call", slow_call)
+    names = [f"customer-{number}.example" for number in range(16)]
+    add_with_cname(cluster, ca, *names)
+    cluster.until(lambda: ca.orders_for(names[0]), 10, poll_s=1)
+    cluster.api("/certificates/renew", method="POST", body={"name": NEAREST})
+    asked_at_s = clock.elapsed_s
+    cluster.until(lambda: len(ca.orders_for()) == 2, 60, poll_s=1)
+    assert ca.orders_for()[-1].at_s - asked_at_s < 8
+
+
+@pytest.mark.parametrize(
+    "poll",
+    [OrderError("ca.test is down", affects_all=True), OrderProgress()],
+    ids=["outage", "unfinished"],
+)
+def test_a_refused_domain_pages_nobody_if_its_retry_gets_no_result(new_cluster, poll):
+    cluster, ca = started(new_cluster)
+    add_with_cname(cluster, ca, SHOP)
+    until_shown(cluster, SHOP, "active")
+    ca.refusals[SHOP] = OrderError("SERVFAIL", kind="dns")
+    ca.skip(85 * DAY_S)
+    add(cluster, SHOP)
+    until_shown(cluster, SHOP, "can't look up its DNS records")
+    del ca.refusals[SHOP]
+    ca.polls[SHOP] = [poll] * 100
+    ca.skip(120)
+    add(cluster, SHOP)
+    cluster.until(lambda: len(ca.orders_for(SHOP)) == 3, 10, poll_s=1)
+    cluster.wait(4)
+    assert "domain renewals" not in certificate_problems(cluster)
 
 
 def test_certificates_that_the_ca_cannot_validate_page_only_if_that_is_so_for_all(new_cluster):

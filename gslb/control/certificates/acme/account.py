@@ -6,7 +6,7 @@ import math
 import time
 from collections import Counter
 from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
@@ -62,6 +62,7 @@ class CertificateRequest:
         replaced: The certificate that the name has now.
         answered: Serves the challenge of an order during a block.
         on_error: Is told why the challenge has failed, while that can still succeed.
+        turn: Is held for each call to the CA. Orders that share a lock take one place in its line.
     """
 
     name: str
@@ -69,6 +70,7 @@ class CertificateRequest:
     answered: Callable[[AcmeOrder], AbstractAsyncContextManager[None]]
     on_error: Callable[[str], None]
     by_http: bool = False
+    turn: asyncio.Lock | None = None
 
 
 class CaAccount:
@@ -233,7 +235,7 @@ class CaAccount:
         except OrderError as error:
             results["failed"] += 1
             self._session = None  # the CA may have forgotten the account
-            if pause_s := schedule.account_limit_s(error, request.name):
+            if pause_s := schedule.account_limit_s(error):
                 self.limited_until_s = math.ceil(self._context.unix_s() + pause_s)
             raise
         results["issued"] += 1
@@ -241,12 +243,16 @@ class CaAccount:
         return new
 
     async def _issue(self, ca: AcmeClient, request: CertificateRequest) -> HeldCertificate:
+        async def call[T](work: Callable[[], T]) -> T:
+            async with request.turn or nullcontext():
+                return await self.call(work)
+
         name, old, source = request.name, request.replaced, self.source
         replaced_chain = old.public.chain if old and old.public.source == source else ""
         key, signing_request = envelopes.new_request(name)
-        order = await self.call(partial(ca.begin, name, replaced_chain, by_http=request.by_http))
+        order = await call(partial(ca.begin, name, replaced_chain, by_http=request.by_http))
         async with request.answered(order):
-            advance = partial(self.call, partial(ca.advance, order, signing_request))
+            advance = partial(call, partial(ca.advance, order, signing_request))
             chain = await self._poller.wait_for_chain(advance, request.on_error)
         try:
             info = envelopes.check_chain(name, chain, key)

@@ -33,7 +33,6 @@ WINDOW_CHECK_S = 6 * HOUR_S
 WINDOW_CHECK_MIN_S = MINUTE_S
 WINDOW_CHECK_MAX_S = DAY_S
 _TIE_BREAKERS = 1 << 16
-_NAME_SHOWN_MIN = 40  # characters
 
 
 def new_version(chain: str, info: CertificateInfo, previous: int) -> int:
@@ -128,15 +127,14 @@ def account_pause_s(failures: int, retry_after_s: float) -> float:
     return max(_pause_s(ACCOUNT_PAUSES_S, failures), min(retry_after_s, RETRY_AFTER_MAX_S))
 
 
-def account_limit_s(error: OrderError, name: str) -> float:
+def account_limit_s(error: OrderError) -> float:
     """Return how long an order's failure pauses the orders of all domains; 0 if it doesn't.
 
-    ACME has one type of error for all limits, so only the CA's explanation tells them apart. That
-    of a limit on a name has the name or its domain, or speaks of the "exact set" of names (Boulder's
-    ratelimits/limiter.go). Of a long name, the error has only the beginning.
+    ACME has one type of error for all limits, so only the CA's explanation tells them apart (here
+    that of Boulder's ratelimits/limiter.go). Any other pauses only its name: if it is on the account
+    after all, each domain learns that from one order.
     """
-    signs = name[:_NAME_SHOWN_MIN], ".".join(name.split(".")[-2:]), "exact set"
-    if error.kind != "rateLimited" or error.affects_all or any(s in str(error) for s in signs):
+    if error.kind != "rateLimited" or error.affects_all or "too many new orders" not in str(error):
         return 0.0
     return min(error.retry_after_s or MINUTE_S, ACCOUNT_LIMIT_MAX_S)
 

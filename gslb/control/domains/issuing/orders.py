@@ -1,5 +1,6 @@
 """Orders the certificate of one domain, and records the result for all edges."""
 
+import asyncio
 import contextlib
 import logging
 import time
@@ -69,6 +70,7 @@ class DomainOrders:
         self.ledger = _SAVED_LEDGER.parse(account.saved.get("domains"))
         self.ledger_changed: Signal[[]] = Signal()
         self.results = Counter[str]()
+        self._turn = asyncio.Lock()  # so that the cluster's own names wait for one call at most
         # Why our side can't answer challenges, by service and by how the CA would come.
         self._unready: dict[tuple[str, DomainVerdict], Setback] = {}
         # By service, the customers for whom the CA hasn't reached it since its last success.
@@ -107,9 +109,16 @@ class DomainOrders:
         return progress
 
     async def record(self, domain: Domain, **changes: object) -> None:
-        """Change some fields of a domain's progress."""
-        progress = replace(self.progress(domain), **changes)  # type: ignore[arg-type]  # by name
-        await self._store.put_progress(domain.name, progress)
+        """Change some fields of a domain's progress.
+
+        A refusal stays while the certificate is due, unless another replaces it. A retry that has
+        no result doesn't make it our fault.
+        """
+        old = self.progress(domain)
+        new = replace(old, **changes)  # type: ignore[arg-type]  # by name
+        if old.is_refused and new.is_due and not new.is_refused:
+            new = replace(new, delay=old.delay)
+        await self._store.put_progress(domain.name, new)
 
     async def _record_attempt(self, domain: Domain, attempt: OrderAttempt, delay: str) -> None:
         if domain.certificate is None:
@@ -179,7 +188,9 @@ class DomainOrders:
             return self._dns.answered(entry, order.text, servers)
 
         old = (await self._store.certificates([name])).get(name)
-        request = CertificateRequest(name, old, answered, lambda _: None, verdict.by_http)
+        request = CertificateRequest(
+            name, old, answered, lambda _: None, verdict.by_http, self._turn
+        )
         try:
             new = await self._account.issue(ca, request, self.results)
         except OrderError as error:
@@ -207,7 +218,7 @@ class DomainOrders:
                 self._account.record_outage(error)
             return UNAVAILABLE
         self._account.end_outage()
-        if schedule.account_limit_s(error, domain.name):
+        if schedule.account_limit_s(error):
             self.update_ledger([])
             return QUEUED
         if verdict.by_http and error.kind in {"connection", "unauthorized"}:

@@ -242,31 +242,22 @@ def test_a_full_ledger_is_small_and_keeps_the_newest_orders():
     assert ReportType(OrderLedger, default=None).parse(to_json(ledger)) == ledger
 
 
-LONG = f"{'a' * 60}.{'b' * 60}.{'c' * 60}.{SHOP}"
-
-
 @pytest.mark.parametrize(
-    ("name", "detail", "retry_after_s", "pause_s"),
+    ("detail", "retry_after_s", "pause_s"),
     [
-        (SHOP, "too many new orders (300) from this account in the last 3h0m0s", 36, 36),
-        (SHOP, "quota exceeded", 0, 60),
-        (SHOP, "quota exceeded", DAY_S, 3 * HOUR_S),
-        (SHOP, "too many certificates (50) already issued for 'customer.example'", DAY_S, 0),
-        (SHOP, "too many certificates (5) already issued for this exact set of identifiers", 9, 0),
-        (
-            SHOP,
-            f"Your account is temporarily prevented from requesting certificates for {SHOP}",
-            0,
-            0,
-        ),
-        (LONG, f"too many failed authorizations (5) for '{LONG}'"[:200], 720, 0),
+        ("too many new orders (300) from this account in the last 3h0m0s", 36, 36),
+        ("too many new orders recently", 0, 60),
+        ("too many new orders recently", DAY_S, 3 * HOUR_S),
+        ("quota exceeded", DAY_S, 0),
+        ("too many certificates (50) already issued for 'customer.example'", DAY_S, 0),
+        ("too many certificates (5) already issued for this exact set of identifiers", 9, 0),
+        (f"Your account is temporarily prevented from requesting certificates for {SHOP}", 0, 0),
+        (f"too many failed authorizations (5) for '{SHOP}'", 720, 0),
     ],
 )
-def test_only_a_limit_that_is_not_about_the_name_pauses_the_account(
-    name, detail, retry_after_s, pause_s
-):
+def test_only_the_limit_on_new_orders_pauses_all_domains(detail, retry_after_s, pause_s):
     error = OrderError(f"ca.test refuses: {detail}", retry_after_s, kind="rateLimited")
-    assert schedule.account_limit_s(error, name) == pause_s
+    assert schedule.account_limit_s(error) == pause_s
 
 
 # States and alerts
