@@ -42,7 +42,7 @@ class StoredDomains:
         """Yield the losses, and the domains that are served again."""
         yield from (Remark(name, text) for name, text in self._losses(new))
         for name, service in self.under(new, self.blocked).served.items():
-            yield Remark(name, f"is served as a domain of {service} again")
+            yield Remark(name, f"served as a domain of {service} again")
 
     def _losses(self, new: Config) -> Iterator[tuple[str, str]]:
         for name, conflict in sorted(_conflicts(new, self.served).items()):

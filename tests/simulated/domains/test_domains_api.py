@@ -169,9 +169,7 @@ def test_a_later_configuration_takes_a_domain_only_with_a_confirmation(cluster):
     cluster.until(lambda: ("domain_conflict", NEAREST) in cluster.problems(), within_s=5)
     assert cluster.output("domains").split()[:3] == [SHOP, NEAREST, "conflict"]
     assert "isn't served" in cluster.output(*explain, exit_code=1)
-    assert f"{SHOP}: is served as a domain" in cluster.output(
-        *rollback_command(cluster, "--dry-run")
-    )
+    assert f"{SHOP}: served as a domain" in cluster.output(*rollback_command(cluster, "--dry-run"))
     cluster.output("domains", "remove", SHOP)
     cluster.until(lambda: ("domain_conflict", NEAREST) not in cluster.problems(), 90, poll_s=5)
 

@@ -235,7 +235,7 @@ def test_a_configuration_that_takes_a_domain_away_has_a_finding(configure, edit)
     after = StoredDomains.under(new, {SHOP: WWW})
     assert [*after.findings(new), *after.effects(new), *after.findings(old)] == []
     assert [str(one) for one in after.effects(old)] == [
-        f"{SHOP}: is served as a domain of {WWW} again"
+        f"{SHOP}: served as a domain of {WWW} again"
     ]
 
 
