@@ -43,8 +43,8 @@ from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.servers.connector import Connector
 from gslb.balancer.proxy.servers.pool import ProxyPool
 from gslb.balancer.proxy.servers.protocols import protocols_of
+from gslb.balancer.proxy.servers.server_connections import ConnectionSettings, ServerConnections
 from gslb.balancer.proxy.servers.sni import ConnectionsByName
-from gslb.balancer.proxy.servers.upstream import ConnectionSettings, ServerConnections
 from gslb.balancer.proxy.service_cells import ServiceCells
 from gslb.balancer.proxy.spans import SpanRecorder
 from gslb.balancer.proxy.sticky import StickySessions

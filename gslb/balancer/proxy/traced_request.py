@@ -7,7 +7,8 @@ from http import HTTPStatus
 
 from gslb.balancer.proxy.phases import INTERCEPTED
 from gslb.balancer.proxy.servers.pool import ProxyPool
-from gslb.balancer.proxy.servers.upstream import ServerConnections, Upstream
+from gslb.balancer.proxy.servers.server_connections import ServerConnections
+from gslb.balancer.proxy.servers.upstream import Upstream, UpstreamPool
 from gslb.balancer.proxy.servers.upstream_request import UpstreamRequest
 from gslb.balancer.proxy.spans import TEXT_BYTES_MAX, OpenSpan, method_attributes, path_of
 from gslb.balancer.proxy.trace_context import DECIDED
@@ -40,7 +41,7 @@ class RequestTrace:
         self.error = "sign_on_unavailable" if is_sign_on else ""
         self._tries = 0
 
-    def trying(self, request: UpstreamRequest, connections: ServerConnections) -> None:
+    def trying(self, request: UpstreamRequest, connections: UpstreamPool) -> None:
         """Begin the span of a try, unless it has begun with the wait for its connection."""
         pool, server = request.pool, request.server
         if self.span is None or pool is None or server is None:

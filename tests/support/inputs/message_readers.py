@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from gslb.balancer.failed_requests import FailureTable
 from gslb.balancer.proxy.servers.protocols import UpstreamProtocol, needs_alternative
+from gslb.balancer.proxy.servers.server_connections import ServerConnections
 from gslb.balancer.proxy.servers.sni import server_name_for
-from gslb.balancer.proxy.servers.upstream import ServerConnections
 from gslb.balancer.routing.access import AccessControl
 from gslb.balancer.routing.cors import Cors
 from gslb.balancer.routing.location import (

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable
 
 from gslb.balancer.proxy.servers.connector import refuse_admin
 from gslb.balancer.proxy.servers.pool import ProxyPool
+from gslb.balancer.proxy.servers.server_connections import ServerConnections
 from gslb.balancer.proxy.servers.sni import server_name_for
-from gslb.balancer.proxy.servers.upstream import ServerConnections
 from gslb.balancer.routing.rewrite import HeaderEdits, with_host
 from gslb.common.metrics import MIRRORED
 from gslb.common.server_streams import open_connection

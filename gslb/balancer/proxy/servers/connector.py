@@ -19,13 +19,8 @@ from gslb.balancer.proxy.phases import DISCONNECTED
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.servers.dead_peers import DeadPeerDetector
 from gslb.balancer.proxy.servers.pool import FAULTS_APART_S, ProxyPool
-from gslb.balancer.proxy.servers.upstream import (
-    PRIVATE,
-    ConnectionWaiter,
-    ReportingUpstream,
-    ServerConnections,
-    Upstream,
-)
+from gslb.balancer.proxy.servers.server_connections import ConnectionWaiter, ServerConnections
+from gslb.balancer.proxy.servers.upstream import PRIVATE, ReportingUpstream, Upstream
 from gslb.common.distance import NEXT_ADDRESS_S, SYN_RETRANSMISSION_S, travel_allowance_s
 from gslb.common.limit_log import LimitLog
 from gslb.common.logs import is_repeat
@@ -298,7 +293,7 @@ class Connector:
             stream = Http2Upstream(connections)
             stream.keep_until = keep_until
             connect = partial(self._open, dial, HTTP2)
-            return stream, partial(open_stream, stream, runtime, connect)
+            return stream, partial(open_stream, stream, connections, runtime, connect)
 
         upstream = ReportingUpstream(connections) if connections.reports else Upstream(connections)
         # Never keep an HTTP/1.1 connection among the idle streams of an HTTP/2 server.

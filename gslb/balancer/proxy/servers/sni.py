@@ -12,7 +12,8 @@ from collections import OrderedDict
 from collections.abc import Generator
 from typing import SupportsIndex
 
-from gslb.balancer.proxy.servers.upstream import ConnectionSettings, ServerConnections, Upstream
+from gslb.balancer.proxy.servers.server_connections import ConnectionSettings, ServerConnections
+from gslb.balancer.proxy.servers.upstream import Upstream
 from gslb.common.limit_log import LimitLog
 from gslb.http.request import host_name
 from gslb.model import BuiltinLimit

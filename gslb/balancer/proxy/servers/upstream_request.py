@@ -34,7 +34,8 @@ from gslb.balancer.proxy.servers.connector import (
     has_safe_idle,
 )
 from gslb.balancer.proxy.servers.pool import ProxyPool
-from gslb.balancer.proxy.servers.upstream import ServerConnections, Upstream
+from gslb.balancer.proxy.servers.server_connections import ServerConnections
+from gslb.balancer.proxy.servers.upstream import Upstream
 from gslb.balancer.retry_policy import (
     IDEMPOTENT,
     SAFE_METHODS,
@@ -834,7 +835,8 @@ class UpstreamRequest:
             unread: The connection was reset. The kernel does this when a server exits before it has
                 read the request, so the request can't have caused the exit.
         """
-        connections = self.upstream.connections if self.upstream is not None else None
+        # An Upstream knows its ServerConnections only by a Protocol.
+        connections: Any = self.upstream.connections if self.upstream is not None else None
         self.upstream = None
         # Some servers close each idle connection at once. A request that reconnects finds out more.
         reconnects = stale and self.repeatable

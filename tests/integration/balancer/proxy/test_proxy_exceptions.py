@@ -19,7 +19,8 @@ from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.servers.connector import Connector, _Dial
 from gslb.balancer.proxy.servers.pool import ProxyPool
-from gslb.balancer.proxy.servers.upstream import COMPRESS_BYTES_MAX, ServerConnections, Upstream
+from gslb.balancer.proxy.servers.server_connections import ServerConnections
+from gslb.balancer.proxy.servers.upstream import COMPRESS_BYTES_MAX, Upstream
 from gslb.balancer.proxy.servers.upstream_request import UpstreamRequest
 from gslb.balancer.retry_policy import RetryState
 from gslb.edge.frontdoor.forwarding import ForwardingHandler

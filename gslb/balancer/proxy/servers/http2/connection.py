@@ -14,7 +14,8 @@ from typing import cast
 
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.servers.protocols import UpstreamProtocol
-from gslb.balancer.proxy.servers.upstream import ServerConnections, Upstream
+from gslb.balancer.proxy.servers.server_connections import ServerConnections
+from gslb.balancer.proxy.servers.upstream import Upstream
 from gslb.common.logs import is_repeat
 from gslb.http import grpc
 from gslb.http.http2.codec import (
@@ -362,6 +363,7 @@ class ResponseStream(StreamTransport):
 
 async def open_stream(
     upstream: Upstream,
+    connections: ServerConnections,
     runtime: Runtime,
     connect: Callable[[asyncio.Protocol], Awaitable[object]],
 ) -> None:
@@ -371,13 +373,13 @@ async def open_stream(
 
     Args:
         upstream: The new Upstream.
+        connections: Its pool.
         runtime: The state of the worker's proxy.
         connect: Connects a protocol to the server.
 
     Raises:
         OSError: If `connect` fails, or if the server takes no HTTP/2 requests.
     """
-    connections = upstream.connections
     now = runtime.now
 
     # Try again if the connection turns out to be full or retired once it is open.
