@@ -33,7 +33,7 @@ from gslb.control.health.responses import (
 )
 from gslb.control.overrides.models import DrainStatus, OverridesStatus
 from gslb.control.rollout.models import RolloutStatus
-from gslb.health.overrides import ActiveOverride
+from gslb.health.overrides.display import ActiveOverride
 from gslb.model import TrafficWeight
 from gslb.model.problems import format_text
 

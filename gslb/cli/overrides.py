@@ -32,7 +32,9 @@ from gslb.control.overrides.models import (
     OverrideRequest,
 )
 from gslb.errors import GslbError
-from gslb.health.overrides import PERCENT_MAX, ActiveOverride, matches, weight_action
+from gslb.health.overrides.display import ActiveOverride
+from gslb.health.overrides.kinds import PERCENT_MAX, weight_action
+from gslb.health.overrides.targets import matches
 from gslb.model import NodeId, OverrideTarget
 from gslb.model.keys import fields_of
 lazy from gslb.cli.server_wait import wait_for_servers

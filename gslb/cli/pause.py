@@ -25,7 +25,7 @@ from gslb.cli.options import duration, node_options
 from gslb.common.text import counted, quoted, some_names
 from gslb.control.overrides.pauses.models import PausedNode, PauseReport, PauseResponse
 from gslb.errors import GslbError, UnknownName
-from gslb.health.overrides import PAUSE_MAX_S
+from gslb.health.overrides.kinds import PAUSE_MAX_S
 
 QUIET_MAX_S = 10.0  # for the requests in flight; the rest of the pause is for the command
 RESUME_S = 3.0  # --until-moved gives up this long before the expiry, so that nodes can resume

@@ -14,7 +14,7 @@ from gslb.control.status.cluster_responses import ClusterNode, ClusterRegion, Cl
 from gslb.control.status.history.entries import SHARED_KINDS
 from gslb.control.status.history.models import EventResponse
 from gslb.control.traffic.models import REPORTED_S
-from gslb.health.overrides import FORWARD, WEIGHT
+from gslb.health.overrides.kinds import FORWARD, WEIGHT
 from gslb.model.units import rough_duration
 
 LINES_MAX = 40

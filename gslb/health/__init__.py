@@ -9,5 +9,5 @@ Where to start reading:
 - A region: regions/ collects the evidence of all observers, and decides. services/ does the same for
   each service.
 - Real requests: passive/ measures them, and moves clients.
-- An operator's commands: overrides.py.
+- An operator's commands: overrides/.
 """

@@ -18,7 +18,7 @@ from itertools import product
 from types import NoneType
 from typing import NamedTuple, get_args
 
-from gslb.health.overrides import (
+from gslb.health.overrides.kinds import (
     DelayedFailback,
     Drain,
     ForceDown,

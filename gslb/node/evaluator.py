@@ -18,7 +18,7 @@ from gslb.control.health.models import SavedRegions, SavedServers, SavedServices
 from gslb.control.health.servers.capacity import could_serve
 from gslb.control.overrides.client_return import ClientReturn
 from gslb.control.overrides.resolution import Facts, resolve, resolve_regions
-from gslb.health.overrides import StateOverride, requested_state, sessions_end_in_s
+from gslb.health.overrides.kinds import StateOverride, requested_state, sessions_end_in_s
 from gslb.model import FULL_WEIGHT, ServerKey, State, Status, TrafficWeight
 from gslb.model.steering import Claims
 from gslb.node.components import Components

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from gslb.common.report_fields import ReportField
-from gslb.health.overrides import region_of
+from gslb.health.overrides.targets import region_of
 from gslb.model.identifiers import NodeId, is_region_node, region_of_node
 
 # Precedes the name of a Kubernetes watcher. A watcher is not a member: it has no vote on anything.

@@ -33,7 +33,7 @@ from gslb.edge.dns.witness_queries import witness_keys
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import ZoneImage
 from gslb.errors import UnknownName
-from gslb.health.overrides import SafetyRule
+from gslb.health.overrides.safety_rules import SafetyRule
 from gslb.model import (
     Forwarding,
     GeoSource,

@@ -28,7 +28,7 @@ from gslb.config.schema.services import (
     UpdateKeySection,
     different_keys,
 )
-from gslb.health.overrides import SafetyRule
+from gslb.health.overrides.safety_rules import SafetyRule
 from gslb.health.regions.probe_options import ProbeOptions
 from gslb.model import AdminAccess, Buffers, FrontDoorMode, Timeouts
 from gslb.model.admin_access import EDGE_ADMIN

@@ -7,7 +7,7 @@ from typing import Annotated
 from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import Strict
 
-from gslb.health.overrides import TEXT_MAX
+from gslb.health.overrides.kinds import TEXT_MAX
 from gslb.model.keys import StrictModel, doc
 
 

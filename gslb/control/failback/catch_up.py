@@ -26,7 +26,7 @@ from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.models import OVERRIDES
 from gslb.control.plans.component import Plans
 from gslb.control.rollout.start_wait import WAIT_MAX_S
-from gslb.health.overrides import Override
+from gslb.health.overrides.kinds import Override
 from gslb.model import Service, StartWait, Status
 from gslb.model.identifiers import is_region_node, region_of_node
 from gslb.runtime.clock import age_s

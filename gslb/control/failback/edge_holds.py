@@ -23,7 +23,8 @@ from gslb.control.failback.stops import EXPIRY_LEAD_MS, NO_EPOCH, Orders, read_o
 from gslb.control.failback.witnesses import Witnesses
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.holds import manual_services
-from gslb.health.overrides import OVERRIDES_MAX, Hold
+from gslb.health.overrides.kinds import Hold
+from gslb.health.overrides.override_map import OVERRIDES_MAX
 from gslb.health.services.probes import Pair
 from gslb.model import OverrideTarget, Plan, Service, Status, service_key
 from gslb.runtime.context import NodeContext

@@ -18,7 +18,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum, auto
 
 from gslb.control.overrides.holds import Epochs
-from gslb.health.overrides import FAILBACK, ForceUp, Override, Removal, TakeOut
+from gslb.health.overrides.kinds import FAILBACK, ForceUp, Override, Removal, TakeOut
 from gslb.model import Service, service_key
 from gslb.steering.standbys import usual_regions
 

@@ -17,7 +17,7 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.control.failback.missed_holds import Knowledge
-from gslb.health.overrides import Target
+from gslb.health.overrides.targets import Target
 
 FAILING_MAX = 1000  # the failing services with a manual failback in one report
 

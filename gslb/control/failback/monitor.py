@@ -32,7 +32,7 @@ from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.holds import manual_services
 from gslb.control.overrides.resolution import Facts, common_to_users
 from gslb.control.plans.component import Plans
-from gslb.health.overrides import without_covered_holds
+from gslb.health.overrides.display import without_covered_holds
 from gslb.health.regions.region_reports import FRESH_S
 from gslb.health.services.service_view import ServiceHealth
 from gslb.model import OverrideTarget, Plan, RegionStatus, Service, Status

@@ -7,7 +7,7 @@ from gslb.common.text import some_names
 from gslb.control.failback.models import LostPool
 from gslb.control.failback.proof import Doubt
 from gslb.control.overrides.holds import HoldIndex
-from gslb.health.overrides import Hold, Override, TakeOut, Weight
+from gslb.health.overrides.kinds import Hold, Override, TakeOut, Weight
 from gslb.model import OverrideTarget, Service, State, Status, service_key
 from gslb.model.problems import Aspect, Problem, Subject
 from gslb.steering.standbys import is_lost

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from gslb.common.lww_map import Stamp
 from gslb.control.overrides.holds import Epochs, HoldIndex
-from gslb.health.overrides import Hold, Override
+from gslb.health.overrides.kinds import Hold, Override
 from gslb.model import Service
 
 # An edge sets the hold this long before an override expires. Otherwise the region's nodes, which

@@ -9,7 +9,7 @@ from gslb.common.json_documents import json_fields
 from gslb.common.text import some_names
 from gslb.control.cluster.members import Members
 from gslb.control.health.servers.monitor import ServerMonitor
-from gslb.health.overrides import Drain, ForceUp, Override
+from gslb.health.overrides.kinds import Drain, ForceUp, Override
 from gslb.health.regions.serving import (
     ADDRESS_MOVE_S,
     SERVING,

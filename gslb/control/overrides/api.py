@@ -39,7 +39,8 @@ from gslb.control.overrides.wording import (
 from gslb.control.plans.component import Plans
 from gslb.control.traffic.server_table import ServerRows
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import Drain, action_of, matches
+from gslb.health.overrides.kinds import Drain, action_of
+from gslb.health.overrides.targets import matches
 from gslb.model import Leadership, OverrideTarget, Status
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext

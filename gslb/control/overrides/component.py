@@ -1,6 +1,6 @@
 """The overrides of one node: stores them on disk, and exchanges them with the other nodes.
 
-An override takes effect at once, without any other node. health/overrides.py defines what it
+An override takes effect at once, without any other node. health/overrides/ defines what it
 means, api.py checks the requests of operators, and resolution.py applies overrides to the Status.
 """
 
@@ -37,11 +37,11 @@ from gslb.control.overrides.requests import Proposal, apply_request
 from gslb.control.overrides.undo import UndoLog
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import (
+from gslb.health.overrides.display import ActiveOverride, describe_override, without_covered_holds
+from gslb.health.overrides.index import OverrideIndex
+from gslb.health.overrides.kinds import (
     FAILBACK,
-    OVERRIDES_MAX,
     STATE_SLOT,
-    ActiveOverride,
     DelayedFailback,
     Drain,
     DrillForward,
@@ -49,20 +49,17 @@ from gslb.health.overrides import (
     Hold,
     Maintenance,
     Override,
-    OverrideIndex,
-    Overrides,
     Removal,
     ServicePause,
     StateOverride,
     action_of,
-    describe_override,
-    matches,
     requested_state,
     states_in,
     stops_clients,
     weights_in,
-    without_covered_holds,
 )
+from gslb.health.overrides.override_map import OVERRIDES_MAX, Overrides
+from gslb.health.overrides.targets import matches
 from gslb.model import Factor, NodeId, OverrideTarget, ServerKey, State, service_key
 from gslb.model.problems import Problem
 from gslb.model.steering import Claims

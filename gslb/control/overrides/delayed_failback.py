@@ -6,7 +6,8 @@ control/failback/ has the rules for `manual`, which begin with the loss.
 import math
 from collections.abc import Iterable, Iterator
 
-from gslb.health.overrides import DelayedFailback, Override, OverrideIndex, states_in
+from gslb.health.overrides.index import OverrideIndex
+from gslb.health.overrides.kinds import DelayedFailback, Override, states_in
 from gslb.model import OverrideTarget, Plan, service_key
 
 

@@ -13,7 +13,8 @@ from gslb.control.overrides.what_if import WhatIf
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import locator_of
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import Drain, matches, parse_target
+from gslb.health.overrides.kinds import Drain
+from gslb.health.overrides.targets import matches, parse_target
 from gslb.model import OverrideTarget, Plan, RegionStatus, State, Status, service_key
 from gslb.model.steering import Claims, RegionClaim
 from gslb.runtime.component import Component

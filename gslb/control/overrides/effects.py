@@ -3,9 +3,9 @@
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
-from gslb.health.overrides import (
+from gslb.health.overrides.index import OverrideIndex
+from gslb.health.overrides.kinds import (
     Override,
-    OverrideIndex,
     StateOverride,
     Weight,
     requested_state,

@@ -10,11 +10,11 @@ control/failback/ decides when an edge sets a Hold.
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-from gslb.health.overrides import (
+from gslb.health.overrides.index import OverrideIndex
+from gslb.health.overrides.kinds import (
     Drain,
     Maintenance,
     Override,
-    OverrideIndex,
     ServicePause,
     StateOverride,
     TakeOut,

@@ -17,7 +17,7 @@ The sequence number also lets the command continue at an edge that has missed a 
 from dataclasses import replace
 
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import Override, action_of
+from gslb.health.overrides.kinds import Override, action_of
 
 
 def leased(wanted: Override, sequence: int, current: Override | None, now_ms: int) -> Override:

@@ -16,17 +16,17 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.control.overrides.server_wait import Condition, WaitProgress
-from gslb.health.overrides import (
-    OVERRIDES_MAX,
+from gslb.health.overrides.display import ActiveOverride
+from gslb.health.overrides.kinds import (
     PERCENT_MAX,
     TEXT_MAX,
-    ActiveOverride,
     LeaseId,
     Maintenance,
     Override,
     StoredOverride,
-    Target,
 )
+from gslb.health.overrides.override_map import OVERRIDES_MAX
+from gslb.health.overrides.targets import Target
 from gslb.model.keys import StrictModel, doc
 from gslb.model.units import Duration, DurationRange
 

@@ -13,7 +13,7 @@ from gslb.control.overrides.models import (
     StrandedNames,
 )
 from gslb.control.status.client_groups import ClientGroup, Measured
-from gslb.health.overrides import ActiveOverride
+from gslb.health.overrides.display import ActiveOverride
 from gslb.model.keys import doc
 
 

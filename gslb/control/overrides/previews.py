@@ -17,7 +17,8 @@ from gslb.control.status.client_map import moved, shares_by_region
 from gslb.control.status.client_map_api import ClientMap
 from gslb.control.status.component import ClusterMonitor
 from gslb.control.traffic.models import TRAFFIC, TrafficReport
-from gslb.health.overrides import Override, describe_override
+from gslb.health.overrides.display import describe_override
+from gslb.health.overrides.kinds import Override
 from gslb.model import OverrideTarget
 from gslb.runtime.context import NodeContext
 from gslb.steering.engine import destination_key

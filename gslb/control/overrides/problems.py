@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 
 from gslb.common.text import quoted, some_names
-from gslb.health.overrides import (
+from gslb.health.overrides.kinds import (
     ForceUp,
     Override,
     StateOverride,

@@ -8,7 +8,7 @@ from gslb.control.overrides.leases import leased
 from gslb.control.overrides.models import OverrideRequest
 from gslb.control.overrides.undo import UndoLog
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import (
+from gslb.health.overrides.kinds import (
     STATE_SLOT,
     TEXT_MAX,
     Drain,
@@ -17,11 +17,11 @@ from gslb.health.overrides import (
     ForceUp,
     Hold,
     Override,
-    Overrides,
     Removal,
     TakeOut,
     Weight,
 )
+from gslb.health.overrides.override_map import Overrides
 
 
 class _Common(TypedDict):

@@ -12,14 +12,8 @@ from dataclasses import dataclass, field, replace
 
 from gslb.control.overrides.effects import apply_to_claims, weight_factors
 from gslb.control.overrides.holds import held_regions, pairs_without_sessions
-from gslb.health.overrides import (
-    Hold,
-    Override,
-    OverrideIndex,
-    TakeOut,
-    session_share,
-    states_in,
-)
+from gslb.health.overrides.index import OverrideIndex
+from gslb.health.overrides.kinds import Hold, Override, TakeOut, session_share, states_in
 from gslb.health.precedence import combine
 from gslb.health.regions.quorum import best_state_first
 from gslb.model import Plan, RegionStatus, State, Status, service_key

@@ -23,20 +23,18 @@ from gslb.common.text import some_names
 from gslb.control.overrides.models import RegionRisks
 from gslb.control.overrides.resolution import Facts, resolve
 from gslb.control.problems.stays import DrainedSpare
-from gslb.health.overrides import (
+from gslb.health.overrides.index import OverrideIndex
+from gslb.health.overrides.kinds import (
     Drain,
-    ExclusionReason,
     ForceDown,
     Override,
-    OverrideIndex,
-    SafetyRule,
     TakeOut,
     Weight,
     states_in,
     stops_clients,
-    violated_rule,
     weights_in,
 )
+from gslb.health.overrides.safety_rules import ExclusionReason, SafetyRule, violated_rule
 from gslb.health.regions.serving import NodeReport, serving_nodes
 from gslb.health.services.leadership import possible_leaders
 from gslb.model import (

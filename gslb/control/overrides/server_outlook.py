@@ -18,15 +18,9 @@ from gslb.config.requests.table import RouteTable
 from gslb.config.schema.config import Config
 from gslb.control.overrides.resolution import Facts
 from gslb.control.traffic.server_table import ServerRows
-from gslb.health.overrides import (
-    Drain,
-    Override,
-    OverrideIndex,
-    matches,
-    states_in,
-    stops_clients,
-    weights_in,
-)
+from gslb.health.overrides.index import OverrideIndex
+from gslb.health.overrides.kinds import Drain, Override, states_in, stops_clients, weights_in
+from gslb.health.overrides.targets import matches
 from gslb.model import OverrideTarget, Plan, RegionStatus, Route, ServerKey, State, service_key
 from gslb.steering.traffic_weight import WeightEvidence
 

@@ -34,7 +34,7 @@ from gslb.control.overrides.node_wait import NodeWait
 from gslb.control.overrides.server_wait import ServerEvidence, ServerWait, WaitProgress
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import matches, parse_target
+from gslb.health.overrides.targets import matches, parse_target
 from gslb.model import OverrideTarget, ServerKey, State
 from gslb.model.breakers import BreakerPhase
 from gslb.runtime.component import Component

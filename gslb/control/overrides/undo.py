@@ -10,17 +10,8 @@ from dataclasses import replace
 from gslb.common.lww_map import Stamp
 from gslb.control.overrides.models import OverrideRequest
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import (
-    OVERRIDES_MAX,
-    TEXT_MAX,
-    Drain,
-    Hold,
-    Override,
-    Overrides,
-    Removal,
-    TakeOut,
-    Weight,
-)
+from gslb.health.overrides.kinds import TEXT_MAX, Drain, Hold, Override, Removal, TakeOut, Weight
+from gslb.health.overrides.override_map import OVERRIDES_MAX, Overrides
 
 
 class UndoLog:

@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 from gslb.control.overrides.effects import server_keys
 from gslb.control.overrides.models import OverrideRequest
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import Override, action_of, matches, parse_target
+from gslb.health.overrides.kinds import Override, action_of
+from gslb.health.overrides.targets import matches, parse_target
 from gslb.model import OverrideTarget, Plan, service_key
 from gslb.model.identifiers import region_of_node
 from gslb.model.steering import Claims

@@ -11,7 +11,8 @@ from gslb.common.text import NAMES_MAX, counted, quoted, some_names
 from gslb.control.overrides.models import DrainCost, Effect, OverrideRequest, RegionRisks
 from gslb.control.overrides.preview_responses import OverridePreview, RegionLoadChange
 from gslb.control.status.history.models import PastProblem
-from gslb.health.overrides import ActiveOverride, Override
+from gslb.health.overrides.display import ActiveOverride
+from gslb.health.overrides.kinds import Override
 from gslb.model import OverrideTarget, service_key
 from gslb.model.units import format_duration, rough_duration
 

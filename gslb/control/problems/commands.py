@@ -12,7 +12,7 @@ from gslb.config.schema.alerts import traits_of
 from gslb.config.schema.config import Config
 from gslb.control.problems.merge import ClusterProblem, SuggestedOverride
 from gslb.control.problems.stays import StayNote
-from gslb.health.overrides import ForceUp, Override, Weight
+from gslb.health.overrides.kinds import ForceUp, Override, Weight
 from gslb.model.identifiers import NodeId
 from gslb.model.problems import Aspect, ProblemState
 

@@ -30,7 +30,7 @@ from gslb.control.problems.merge import (
 from gslb.control.problems.reports import PROBLEMS, ROWS_MAX, ProblemRow
 from gslb.control.problems.stays import StayNote
 from gslb.control.problems.symptoms import link_symptoms, without_symptoms
-from gslb.health.overrides import Override
+from gslb.health.overrides.kinds import Override
 from gslb.model import Status
 from gslb.model.alerts import AlertLevel, AlertRule, RuleName
 from gslb.model.identifiers import region_of_node

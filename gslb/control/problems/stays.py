@@ -15,7 +15,7 @@ from gslb.common.text import quoted
 from gslb.config.schema.config import Config
 from gslb.config.schema.services import ServiceSection
 from gslb.control.problems.merge import SuggestedOverride
-from gslb.health.overrides import Drain, TakeOut, Weight
+from gslb.health.overrides.kinds import Drain, TakeOut, Weight
 from gslb.health.passive.other_region import PAUSE_MAX_S
 from gslb.health.passive.spillover_controller import FAILED_MIN_FOR_DNS
 from gslb.health.passive.stay import StayReason

@@ -39,7 +39,9 @@ from gslb.control.rollout.reload_api import REMARKS_MAX, change_lines, describe_
 from gslb.control.rollout.route_changes import closed_ports, early_removals, region_changes
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import Hold, Overrides, without_covered_holds
+from gslb.health.overrides.display import without_covered_holds
+from gslb.health.overrides.kinds import Hold
+from gslb.health.overrides.override_map import Overrides
 from gslb.model.findings import ConfigFinding, unaccepted
 from gslb.model.identifiers import NodeId
 from gslb.runtime.component import Component

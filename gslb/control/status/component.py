@@ -38,7 +38,9 @@ from gslb.control.status.impact import describe_spillovers, impact_for_alerts
 from gslb.control.status.models import OVERRIDDEN_HEALTH, QUERY_RATE, TargetHealth
 from gslb.control.status.traffic_flows import spillovers
 from gslb.control.traffic.models import TRAFFIC
-from gslb.health.overrides import Override, Overrides, action_of, without_covered_holds
+from gslb.health.overrides.display import without_covered_holds
+from gslb.health.overrides.kinds import Override, action_of
+from gslb.health.overrides.override_map import Overrides
 from gslb.health.regions.serving import SERVING, fresh_reports, node_conditions
 from gslb.model import State, Status
 from gslb.model.identifiers import region_of_node

@@ -17,7 +17,8 @@ from gslb.common.report_fields import (
 )
 from gslb.control.status.client_map import LOCATIONS_MAX
 from gslb.control.traffic.server_table import ServerRows
-from gslb.health.overrides import OVERRIDES_MAX, TARGET_MAX
+from gslb.health.overrides.override_map import OVERRIDES_MAX
+from gslb.health.overrides.targets import TARGET_MAX
 from gslb.health.regions.region_reports import ReportedState
 from gslb.model import State
 from gslb.model.regions import REGIONS_MAX

@@ -11,7 +11,8 @@ from gslb.admin.explanation import Explanation
 from gslb.control.alerts.models import AlertSummary
 from gslb.control.health.responses import MonitoredRegion
 from gslb.control.status.cluster_responses import ClusterResponse
-from gslb.health.overrides import TEXT_MAX, ActiveOverride
+from gslb.health.overrides.display import ActiveOverride
+from gslb.health.overrides.kinds import TEXT_MAX
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from gslb.admin import client
-from gslb.health.overrides import Overrides
+from gslb.health.overrides.override_map import Overrides
 from gslb.runtime.clock import NodeClock
 from gslb.store.directory import StateDirectory
 from gslb.tools.demo.clients import get

@@ -10,7 +10,7 @@ from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.maintenance.component import MaintenanceControl
 from gslb.control.overrides.maintenance.models import SERVICES_MAX
 from gslb.control.plans.component import Plans
-from gslb.health.overrides import EXCEPTED_MAX
+from gslb.health.overrides.kinds import EXCEPTED_MAX
 from tests.simulation.active_passive import DECIDED_S, configured
 from tests.simulation.canaries import apply, edit_routes, prepare, visit
 from tests.simulation.cluster import address, admin_url

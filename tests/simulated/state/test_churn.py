@@ -34,7 +34,7 @@ from gslb.control.plans import prefix_tables
 from gslb.control.status.history import database
 from gslb.control.traffic.history.database import SIZE_MAX_BYTES
 from gslb.edge.dns.transfers.serials import ZONES_MAX
-from gslb.health.overrides import OVERRIDES_MAX
+from gslb.health.overrides.override_map import OVERRIDES_MAX
 from gslb.health.passive.outcome_history import CLIENTS_MAX
 from gslb.health.passive.path_history import PATHS_MAX
 from gslb.model.identifiers import NodeId

@@ -14,7 +14,8 @@ from gslb.control.failback.missed_holds import Knowledge
 from gslb.control.failback.witness_answers import AnswerBuilder
 from gslb.edge.dns.witness_queries import read_witness_name, witness_keys
 from gslb.edge.dns.zone_builder import wire_name
-from gslb.health.overrides import OVERRIDES_MAX, Drain, Removal
+from gslb.health.overrides.kinds import Drain, Removal
+from gslb.health.overrides.override_map import OVERRIDES_MAX
 from gslb.node.worker.witness_relay import REPEATED_RATE
 from gslb.store.signatures import Signer
 from tests.simulation.cluster import address

@@ -7,13 +7,9 @@ from gslb.control.failback.proof import Loss
 from gslb.control.failback.record import KEPT, ServiceRecord, Sighting, Stage, step
 from gslb.control.failback.stops import read_orders
 from gslb.control.overrides.holds import held_regions
-from gslb.health.overrides import (
-    Hold,
-    OverrideIndex,
-    Overrides,
-    states_in,
-    weights_in,
-)
+from gslb.health.overrides.index import OverrideIndex
+from gslb.health.overrides.kinds import Hold, states_in, weights_in
+from gslb.health.overrides.override_map import Overrides
 from gslb.health.precedence import combine
 from gslb.model import Factor, Location, Region, RegionStatus, Service, State, Status, TrafficWeight
 from gslb.steering.policies.failover import Failover

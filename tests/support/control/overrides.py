@@ -1,18 +1,18 @@
 """Overrides, and requests for them. An action is a word of the API, "hold" or "delayed_failback"."""
 
 from gslb.control.overrides.models import OverrideRequest
-from gslb.health.overrides import (
+from gslb.health.overrides.kinds import (
     DelayedFailback,
     Drain,
     ForceDown,
     ForceUp,
     Hold,
     Override,
-    Overrides,
     Removal,
     Weight,
-    parse_target,
 )
+from gslb.health.overrides.override_map import Overrides
+from gslb.health.overrides.targets import parse_target
 
 _KINDS = {
     "drain": Drain,

@@ -54,7 +54,7 @@ from gslb.health.checks.grpc import GrpcCheck
 from gslb.health.checks.tcp import TcpCheck
 from gslb.health.load_report import REPORT_BYTES_MAX, parse_report
 from gslb.health.name_server_check import NameServerCheck
-from gslb.health.overrides import Overrides
+from gslb.health.overrides.override_map import Overrides
 from gslb.health.regions.probe_options import ProbeOptions
 from gslb.health.regions.region_view import RegionHealth
 from gslb.health.regions.targets import AddressSet, Reach, Targets

@@ -9,7 +9,7 @@ from gslb.cli.overrides import print_result
 from gslb.cli.status import status
 from gslb.control.cluster.nodes.models import NodeStatus
 from gslb.control.overrides.models import OverrideList
-from gslb.health.overrides import ActiveOverride
+from gslb.health.overrides.display import ActiveOverride
 from tests.support.clusters.sandbox import free_port
 
 STORE = {

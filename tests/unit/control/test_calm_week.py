@@ -32,7 +32,7 @@ from gslb.control.overrides.resolution import Facts, resolve_regions
 from gslb.control.problems import component as problem_list
 from gslb.control.traffic.sampler import TrafficSampler
 from gslb.control.traffic.summary import PoolSample, TrafficSample
-from gslb.health.overrides import Overrides
+from gslb.health.overrides.override_map import Overrides
 from gslb.health.passive.sample_window import RECENT_VOTES
 from gslb.health.passive.samples import RequestCounts, RequestGroup, RequestSample, Vote
 from gslb.health.passive.score import NETWORKS_MIN

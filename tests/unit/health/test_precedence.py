@@ -6,7 +6,7 @@ from typing import get_args
 
 import pytest
 
-from gslb.health.overrides import ForceDown, ForceUp, StateOverride
+from gslb.health.overrides.kinds import ForceDown, ForceUp, StateOverride
 from gslb.health.precedence import ANY, PRECEDENCE, combine
 from gslb.model import RegionStatus, State
 from tests.support.clusters.sandbox import ROOT

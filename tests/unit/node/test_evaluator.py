@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from gslb.control.plans.comparison.answers import even_sample, locate, regions_of
-from gslb.health.overrides import Hold
+from gslb.health.overrides.kinds import Hold
 from gslb.model import State
 from gslb.node.components import Components
 from gslb.node.evaluator import StatusEvaluator

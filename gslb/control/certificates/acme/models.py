@@ -12,7 +12,7 @@ from pydantic import Strict, StrictBool
 
 from gslb.common.report_fields import Count, Entries, Name, ReportField, Row, declare_field
 from gslb.errors import GslbError
-from gslb.health.overrides import TEXT_MAX
+from gslb.health.overrides.kinds import TEXT_MAX
 from gslb.http.tls.material import CertificateInfo
 from gslb.model.keys import StrictModel, doc
 from gslb.model.listeners import AUTOMATIC_NAMES_MAX

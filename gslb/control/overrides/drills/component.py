@@ -19,7 +19,7 @@ from gslb.control.overrides.drills.models import (
 )
 from gslb.errors import ChangeRefused
 from gslb.health.drill_counts import DrillCounts, DrillGroup
-from gslb.health.overrides import Overrides
+from gslb.health.overrides.override_map import Overrides
 from gslb.model.drills import DrillStep
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext

@@ -27,7 +27,7 @@ from gslb.health.drill_counts import (
     Place,
     Symptom,
 )
-from gslb.health.overrides import LeaseId
+from gslb.health.overrides.kinds import LeaseId
 from gslb.model.keys import FromText, doc
 from gslb.model.regions import REGIONS_MAX
 

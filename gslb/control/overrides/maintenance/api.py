@@ -27,7 +27,8 @@ from gslb.control.overrides.maintenance.preview import (
 from gslb.control.overrides.pauses.api import check_reach, whole_service
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import OVERRIDES_MAX, TEXT_MAX, Maintenance
+from gslb.health.overrides.kinds import TEXT_MAX, Maintenance
+from gslb.health.overrides.override_map import OVERRIDES_MAX
 from gslb.model import Service, Status, service_key
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext

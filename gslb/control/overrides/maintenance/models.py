@@ -17,7 +17,8 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.control.overrides.models import Effect
-from gslb.health.overrides import EXCEPTED_MAX, OVERRIDES_MAX, TEXT_MAX
+from gslb.health.overrides.kinds import EXCEPTED_MAX, TEXT_MAX
+from gslb.health.overrides.override_map import OVERRIDES_MAX
 from gslb.model.keys import StrictModel, doc
 from gslb.model.types import Network
 from gslb.model.units import Duration, DurationRange

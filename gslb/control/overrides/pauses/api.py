@@ -10,7 +10,7 @@ from gslb.control.overrides.pauses.models import PAUSES, PausedNode, PauseReques
 from gslb.control.plans.component import Plans
 from gslb.control.traffic.models import TRAFFIC, TrafficReport
 from gslb.errors import ChangeRefused, UnknownName
-from gslb.health.overrides import PAUSE_MAX_S, TEXT_MAX, ServicePause
+from gslb.health.overrides.kinds import PAUSE_MAX_S, TEXT_MAX, ServicePause
 from gslb.model import Plan, Service, service_key
 from gslb.model.balancing import Queue
 from gslb.runtime.component import Component

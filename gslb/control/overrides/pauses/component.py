@@ -13,7 +13,8 @@ from gslb.control.health.servers.monitor import ServerMonitor
 from gslb.control.health.service_monitor import ServiceMonitor
 from gslb.control.overrides.pauses.models import PAUSES
 from gslb.control.overrides.pauses.node_pause import NodePause
-from gslb.health.overrides import OVERRIDES_MAX, Overrides, ServicePause
+from gslb.health.overrides.kinds import ServicePause
+from gslb.health.overrides.override_map import OVERRIDES_MAX, Overrides
 from gslb.health.primaries import Primaries
 from gslb.model import Plan, Pool, State, Status
 from gslb.model.pauses import Pause

@@ -17,7 +17,8 @@ from gslb.common.report_fields import (
     UnixMilliseconds,
     declare_field,
 )
-from gslb.health.overrides import OVERRIDES_MAX, TEXT_MAX, PauseId
+from gslb.health.overrides.kinds import TEXT_MAX, PauseId
+from gslb.health.overrides.override_map import OVERRIDES_MAX
 from gslb.model.keys import StrictModel, doc
 from gslb.model.pauses import PATHS_MAX
 

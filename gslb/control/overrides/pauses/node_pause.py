@@ -18,7 +18,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
 from gslb.control.overrides.pauses.models import UNPAUSED_MAX, PauseReport, PauseState
-from gslb.health.overrides import ServicePause
+from gslb.health.overrides.kinds import ServicePause
 from gslb.model.pauses import PATHS_MAX, PauseCounts
 
 SERVERS_WAIT_S = (

@@ -12,7 +12,7 @@ from gslb.config.schema.alerts import traits_of
 from gslb.control.status.history.models import PastOverride, PastProblem
 from gslb.control.status.history.problem_periods import GAP_MAX_S
 from gslb.control.status.history.summary import overlapping
-from gslb.health.overrides import matches
+from gslb.health.overrides.targets import matches
 from gslb.model.identifiers import OverrideTarget
 
 _TAKING_OUT = frozenset({"drain", "down", "weight:0"})

@@ -27,7 +27,7 @@ from gslb.control.status.history.period import period
 from gslb.control.status.history.problem_events import ProblemEvents
 from gslb.control.status.history.summary import overlapping, past_overrides, past_problems
 from gslb.control.status.history.timeline import MOMENT_S, POINTS_MAX, period_traffic, time_series
-from gslb.health.overrides import Overrides
+from gslb.health.overrides.override_map import Overrides
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 

@@ -32,7 +32,7 @@ from gslb.control.status.history.steps import (
     to_steps,
 )
 from gslb.control.status.history.timeline import Moment
-from gslb.health.overrides import matches
+from gslb.health.overrides.targets import matches
 from gslb.model.identifiers import OverrideTarget, region_of_node
 
 BEFORE_S = 15.0  # a server may be down for this long before its problem is listed

@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 from annotated_types import Ge, Le, MaxLen
 
 from gslb.admin.request_schema import QueryModel, YesNo
-from gslb.health.overrides import TEXT_MAX
+from gslb.health.overrides.kinds import TEXT_MAX
 from gslb.model.alerts import AlertLevel, RuleName
 from gslb.model.drills import Verdict
 from gslb.model.keys import StrictModel, doc

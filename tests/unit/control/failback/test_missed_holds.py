@@ -11,7 +11,7 @@ from gslb.control.failback.missed_holds import (
     possibly_held,
     released_by,
 )
-from gslb.health.overrides import FAILBACK, Drain, ForceUp, Removal
+from gslb.health.overrides.kinds import FAILBACK, Drain, ForceUp, Removal
 from tests.support.control.failback import EU, US, WWW
 
 SURE, LISTENING, IN_DOUBT = Knowledge

@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.control.failback.stops import EXPIRY_LEAD_MS, NO_EPOCH, Stop, read_orders
-from gslb.health.overrides import Overrides
+from gslb.health.overrides.override_map import Overrides
 from tests.support.control.failback import WWW
 from tests.support.control.overrides import set_override
 

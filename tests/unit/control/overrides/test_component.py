@@ -12,7 +12,7 @@ from gslb.control.overrides.api import OverrideApi
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.resolution import Facts
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import OVERRIDES_MAX
+from gslb.health.overrides.override_map import OVERRIDES_MAX
 from gslb.model import RegionStatus, State, Status
 from gslb.steering.policies.fence import Fence
 from tests.support.clusters.sandbox import until

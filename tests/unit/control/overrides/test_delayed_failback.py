@@ -4,7 +4,7 @@ import math
 from dataclasses import replace
 
 from gslb.control.overrides.delayed_failback import failback_drains
-from gslb.health.overrides import Overrides
+from gslb.health.overrides.override_map import Overrides
 from gslb.model import Location, Plan, Region, Service
 from tests.support.control.overrides import set_override
 

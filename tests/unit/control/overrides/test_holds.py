@@ -3,7 +3,8 @@
 import pytest
 
 from gslb.control.overrides.holds import held_regions
-from gslb.health.overrides import Overrides, without_covered_holds
+from gslb.health.overrides.display import without_covered_holds
+from gslb.health.overrides.override_map import Overrides
 from tests.support.control.failback import ONLY_EU, WWW
 from tests.support.control.overrides import set_override
 

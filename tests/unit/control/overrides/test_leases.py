@@ -6,7 +6,7 @@ import pytest
 
 from gslb.control.overrides.leases import leased
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import ForceDown, Removal
+from gslb.health.overrides.kinds import ForceDown, Removal
 
 REMOVED = Removal(target="west", author="ada", stamp=(100, 7, "edge-2"))
 WANTED = ForceDown(target="west", stamp=(500, 0, "edge-1"), expires_ms=900, lease_id="0" * 16)

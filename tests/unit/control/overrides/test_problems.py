@@ -5,7 +5,8 @@ from datetime import UTC, datetime
 import pytest
 
 from gslb.control.overrides.problems import forced_up, forgotten_overrides
-from gslb.health.overrides import FAILBACK, Overrides
+from gslb.health.overrides.kinds import FAILBACK
+from gslb.health.overrides.override_map import Overrides
 from tests.support.control.overrides import set_override
 
 ORDERED = int(datetime(2026, 12, 23, 17, 2, tzinfo=UTC).timestamp())

@@ -4,7 +4,8 @@ import pytest
 
 from gslb.control.overrides.requests import apply_request
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import Overrides, action_of
+from gslb.health.overrides.kinds import action_of
+from gslb.health.overrides.override_map import Overrides
 from tests.support.control.overrides import override_request, set_override
 
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.control.overrides.resolution import Facts, resolve
-from gslb.health.overrides import matches
+from gslb.health.overrides.targets import matches
 from gslb.model import Balancer, Location, Plan, Region, RegionStatus, Service, State, Status
 from gslb.steering.policies.failover import Failover
 from tests.support.control.overrides import active_overrides
@@ -136,7 +136,7 @@ def test_a_service_is_not_compared_with_the_overrides_of_all_others(monkeypatch)
         compared.append(name)
         return matches(pattern, name)
 
-    monkeypatch.setattr("gslb.health.overrides.matches", counting_matches)
+    monkeypatch.setattr("gslb.health.overrides.index.matches", counting_matches)
     services = {f"s{number}": Service(f"s{number}", WWW.regions, ()) for number in range(100)}
     drains = {f"s{number}@eu": "drain" for number in range(50)}
     weights = {f"s{number}@us": "weight:50" for number in range(50)}

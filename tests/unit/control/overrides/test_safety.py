@@ -7,7 +7,7 @@ import pytest
 
 from gslb.control.overrides.resolution import Facts
 from gslb.control.overrides.safety import SafetyCheck, drained_spares
-from gslb.health.overrides import SafetyRule
+from gslb.health.overrides.safety_rules import SafetyRule
 from gslb.model import Location, Plan, Region, RegionStatus, Service, State
 from gslb.steering.policies.fence import Fence
 from gslb.steering.policies.weighted import Weighted

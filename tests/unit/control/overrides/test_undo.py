@@ -5,7 +5,7 @@ import pytest
 from gslb.control.overrides.requests import apply_request
 from gslb.control.overrides.undo import UndoLog
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import OVERRIDES_MAX, Overrides
+from gslb.health.overrides.override_map import OVERRIDES_MAX, Overrides
 from tests.support.control.overrides import override_request, set_override
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from gslb.control.overrides.validation import OverrideValidator
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import Overrides
+from gslb.health.overrides.override_map import Overrides
 from gslb.model import Location, Plan, Region, Service
 from tests.support.control.overrides import override_request, set_override
 

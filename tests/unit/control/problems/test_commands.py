@@ -12,7 +12,7 @@ from gslb.config.load import load
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.problems.commands import CommandBuilder
 from gslb.control.problems.merge import ClusterProblem
-from gslb.health.overrides import Overrides
+from gslb.health.overrides.override_map import Overrides
 from gslb.model.problems import ProblemState
 from tests.support.config.config_files import write
 from tests.support.control.overrides import set_override

@@ -7,7 +7,7 @@ from gslb.control.health.servers.monitor import ServerMonitor
 from gslb.control.problems.component import ProblemList
 from gslb.control.status.component import ClusterMonitor
 from gslb.control.status.history.component import History
-from gslb.health.overrides import Overrides
+from gslb.health.overrides.override_map import Overrides
 from gslb.health.regions.probe_options import ProbeOptions
 from gslb.model import State, Status
 from tests.support.control.members import hear

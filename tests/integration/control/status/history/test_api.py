@@ -7,7 +7,7 @@ from gslb.control.status.history.api import HistoryApi
 from gslb.control.status.history.component import History
 from gslb.control.status.history.models import EventsQuery
 from gslb.control.status.history.problem_events import ProblemEvents
-from gslb.health.overrides import Overrides
+from gslb.health.overrides.override_map import Overrides
 from gslb.model.units import iso_time
 from tests.support.control.cluster_facts import event
 

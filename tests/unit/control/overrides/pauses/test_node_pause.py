@@ -6,7 +6,8 @@ import pytest
 
 from gslb.common.json_documents import json_fields
 from gslb.control.overrides.pauses.node_pause import NodePause
-from gslb.health.overrides import Overrides, ServicePause
+from gslb.health.overrides.kinds import ServicePause
+from gslb.health.overrides.override_map import Overrides
 from gslb.model.pauses import PauseCounts
 
 PAUSE = ServicePause(target="www@*", stamp=(1, 0, "edge-1"), expires_ms=30_000, pause_id="1" * 16)
