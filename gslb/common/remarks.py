@@ -7,6 +7,8 @@ from typing import Annotated
 from gslb.common.text import some_names
 from gslb.model.keys import doc
 
+LISTED_MAX = 5  # names in the text of one remark
+
 
 @dataclass(frozen=True, slots=True)
 class Remark:
@@ -35,3 +37,8 @@ def grouped(remarks: Iterable[Remark]) -> list[str]:
     for remark in remarks:
         subjects.setdefault(remark.text, set()).add(remark.subject)
     return [str(Remark(some_names(names - {""}), text)) for text, names in subjects.items()]
+
+
+def abbreviate(names: list[str]) -> str:
+    """Return the first names of a list, for the text of a remark."""
+    return ", ".join(names[:LISTED_MAX]) + (" …" if len(names) > LISTED_MAX else "")
