@@ -21,7 +21,7 @@ The life of a request:
    releases its limits, and the connection (`client_side.py`) waits for the next request.
 
 A request may also go to another region, or wait for a primary. `placement.py` has the table of these
-ways, and `regions/` makes the decisions.
+ways, and `regions/` makes the decisions. If no server answers it, `responder.py` does.
 After a 101 response, `tunnel.py` takes over both connections. `long_connections.py` decides when tunnels
 and streams leave the region. Each HTTP/2 stream has a Connection of its own
 (`gslb/http/http2/`). The front door takes the same path, with steps that choose a region.

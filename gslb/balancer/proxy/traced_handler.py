@@ -35,7 +35,7 @@ class TracedHandler(RequestHandler):
     def _begin(self, exchange: HttpExchange) -> None:
         request = self.request
         if exchange.hop is None or exchange.has_invalid_signature:
-            is_trusted = self._connection.peer.trusted
+            is_trusted = self.connection.peer.trusted
         else:
             is_trusted = has_decision(exchange.head)
         share = 0.0 if request.is_check else self._shared.spans.share
@@ -47,11 +47,11 @@ class TracedHandler(RequestHandler):
 
     def _new_span(self, exchange: HttpExchange, context: TraceContext) -> OpenSpan:
         name, attributes = method_attributes(exchange.method)
-        is_http2 = self._connection.socket.is_stream
+        is_http2 = self.connection.socket.is_stream
         attributes |= {
             "url.scheme": "https" if exchange.uses_tls else "http",
             "url.path": path_of(exchange.target),
-            "network.protocol.version": "2" if is_http2 else f"1.{self._writer.minor}",
+            "network.protocol.version": "2" if is_http2 else f"1.{self.writer.minor}",
             "client.address": exchange.address.decode(),
             "gslb.request_id": text_of(exchange.request_id),
         }
@@ -64,7 +64,7 @@ class TracedHandler(RequestHandler):
                 attributes["server.port"] = int(port)
         if agent := exchange.header(b"user-agent"):
             attributes["user_agent.original"] = text_of(agent)
-        epoch_s = self._runtime.epoch_s
+        epoch_s = self.runtime.epoch_s
         return OpenSpan(self._shared.spans, context, name, "SERVER", attributes, epoch_s)
 
     # The ways in which a request ends, which are those that write to the access log

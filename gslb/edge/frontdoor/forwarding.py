@@ -524,7 +524,7 @@ class ForwardingHandler(RequestHandler):
 
     __slots__ = ()
     exchange_type = ForwardedExchange
-    _rules: ForwardingRules
+    rules: ForwardingRules
     exchange: ForwardedExchange
 
     def _forward(self, exchange: HttpExchange) -> None:
@@ -550,16 +550,16 @@ class ForwardingHandler(RequestHandler):
 
     def next_region(self) -> PreparedRedirect | None:
         """Return the region for the next try; None also if a reload has replaced the pool."""
-        pool = self._rules.pools.get(self.exchange.pool.name)
+        pool = self.rules.pools.get(self.exchange.pool.name)
         if pool is not self.request.pool or len(self.exchange.tried_regions) >= REGIONS_TRIED_MAX:
             return None
         if self._failover_delay_s() is not None:
             return None
-        return self._rules.choose_without(self.exchange, self.exchange.tried_regions)
+        return self.rules.choose_without(self.exchange, self.exchange.tried_regions)
 
     def _failover_delay_s(self) -> float | None:
         tried = self.exchange.tried_regions
-        return self._rules.failover_delay_s(self.exchange, tried[-1]) if tried else None
+        return self.rules.failover_delay_s(self.exchange, tried[-1]) if tried else None
 
     def _waits_for_failover(self) -> bool:
         """Decide whether a request whose region is unreachable waits, and schedule its retry."""
@@ -567,9 +567,9 @@ class ForwardingHandler(RequestHandler):
         delay_s = self._failover_delay_s()
         if delay_s is None or not exchange.is_unsent:
             return False
-        if self._rules.choose_without(exchange, exchange.tried_regions) is None:
+        if self.rules.choose_without(exchange, exchange.tried_regions) is None:
             return False
-        now = self._runtime.clock()
+        now = self.runtime.clock()
         wait = exchange.will_wait(now)
         wait.retry_at = now + RETRY_DELAY_S
         return now < wait.began + delay_s + FAILOVER_LAG_S
@@ -583,12 +583,12 @@ class ForwardingHandler(RequestHandler):
     def passes_on_region_error(self) -> bool:
         """Whether no region is left to try. Unlike ours, its error has the headers of its route."""
         if is_last := not self.request.message or self.next_region() is None:
-            self._meter.reached_no_region(self.exchange)
+            self.meter.reached_no_region(self.exchange)
         return is_last
 
-    def _error_page(self, status: int) -> ErrorPage | None:
+    def error_page(self, status: int) -> ErrorPage | None:
         """Stand in for the regions that have not answered."""
-        return self._rules.error_page(self.exchange, status)
+        return self.rules.error_page(self.exchange, status)
 
     def fail(self, reason: str) -> None:
         """Try the next region if the request is unsent or repeatable, or else send the error.
@@ -601,9 +601,7 @@ class ForwardingHandler(RequestHandler):
         message = request.message
 
         # If this edge is too busy to connect, the client may still reach the region directly.
-        if reason == "server_busy" and (
-            redirect := self._rules.redirect_if_harmless(self.exchange)
-        ):
+        if reason == "server_busy" and (redirect := self.rules.redirect_if_harmless(self.exchange)):
             self._respond(redirect)
             return
 

@@ -673,7 +673,7 @@ GUARDS = [
     ),
     Guard(
         38,
-        "gslb/balancer/proxy/handler.py",
+        "gslb/balancer/proxy/regions/after_failure.py",
         "exchange.route.has_login_step and not exchange.has_passed_login",
         "False",
         "tests/integration/balancer/proxy/auth/test_logins_between_regions.py",

@@ -6,9 +6,10 @@ Begin with the table in ../placement.py. These modules notice that a request sho
 - primary.py: another region leads its service, none does, or it is paused (pauses.py).
 - spillover.py: its pool keeps only a share of the clients, or a drill moves them.
 - region_retry.py: it has failed or is slow, and a copy may do better elsewhere.
+- after_failure.py: it has got no server here, or has failed in the other region.
 
-So do ../rules.py in a drain, or if a split has lost most of its weight, and ../handler.py if it gets
-no server, or its session is elsewhere.
+So do ../rules.py in a drain, or if a split has lost most of its weight, and ../handler.py if its
+session is elsewhere.
 
 All of them ask region_failover.py, which takes three steps:
 
