@@ -45,13 +45,7 @@ from gslb.balancer.routing.router import Router
 from gslb.balancer.sessions.session import forget_verified
 from gslb.common.telemetry import Counters
 from gslb.edge.frontdoor.modes import SAFE, ForwardLimit, is_forwarded, survives_redirect
-from gslb.edge.frontdoor.redirects import (
-    PreparedRedirect,
-    Redirects,
-    ServiceHost,
-    checked,
-    edge_self_report,
-)
+from gslb.edge.frontdoor.redirects import PreparedRedirect, Redirects, ServiceHost, edge_self_report
 from gslb.errors import HttpError
 from gslb.http import region_hop
 from gslb.http.client_address import NOBODY, parse_address
@@ -365,16 +359,16 @@ class ForwardingRules(Rules):
         if not exchange.is_for_domain and not is_forwarded(
             service.mode, exchange.method, head, len(head), would_lose_tls=would_lose_tls
         ):
-            choice = self._choose_region(exchange)
-            if choice is not None and (service.needs_adapting or would_lose_tls):
-                choice = proxy.redirects.adapted(
-                    choice,
-                    service,
-                    exchange.target,
-                    exchange.client,
-                    self._runtime.now,
-                    has_tls=exchange.uses_tls,
-                )
+            choice = proxy.redirects.decide(
+                service,
+                exchange.target,
+                exchange.client,
+                exchange.schemes,
+                self._runtime.now,
+                exchange if service.has_session_cookies else None,
+                self._runtime.wall_s,
+                has_tls=exchange.uses_tls,
+            )
             return self._redirect(exchange, choice, "")
 
         if exchange.hop is not None and region_hop.is_check(exchange.specials):
@@ -457,10 +451,9 @@ class ForwardingRules(Rules):
         return self._redirect(exchange, choice, "over_limit")
 
     def _redirect(
-        self, exchange: ForwardedExchange, choice: PreparedRedirect | None, reason: str
+        self, exchange: ForwardedExchange, choice: PreparedRedirect, reason: str
     ) -> OwnResponse:
-        """Return a redirect that is logged with `reason`. Raises HttpError if it can't be used."""
-        choice = checked(choice, exchange.service, exchange.schemes)
+        """Return a redirect that is logged with `reason`."""
         safe = exchange.method in SAFE
         start = b"%b%b\r\nDate: %b\r\n" % (
             choice.start(exchange.service, safe=safe),
@@ -470,9 +463,9 @@ class ForwardingRules(Rules):
 
         self._proxy.cells[choice.cell] += 1
         exchange.redirected_to(choice.region)
-        status = HTTPStatus.FOUND if safe else HTTPStatus.TEMPORARY_REDIRECT
+        status = 302 if safe else 307
         writer = exchange.connection.writer
-        return OwnResponse(status.value, reason, lambda _: start + writer.ending, self.own_edits)
+        return OwnResponse(status, reason, lambda _: start + writer.ending, self.own_edits)
 
     def _answer_check(self, exchange: ForwardedExchange) -> OwnResponse:
         """Answer the check of a service whose `addresses` name this edge. Regions have their own."""
@@ -485,20 +478,12 @@ class ForwardingRules(Rules):
 
     def _choose_region(self, exchange: ForwardedExchange) -> PreparedRedirect | None:
         """Return the region to which a redirect would lead."""
-        redirects = self._proxy.redirects
-        service = exchange.service.service
-        claims = exchange.service.claims
+        host = exchange.service
         runtime = self._runtime
-
-        # A session cookie takes precedence over steering.
-        if exchange.service.has_session_cookies:
-            choice = redirects.find_by_session(
-                service, exchange, exchange.client, runtime.wall_s, claims
-            )
-            if choice is not None:
-                return choice
-
-        choice = redirects.find(service, exchange.client, runtime.now, claims)
+        request = exchange if host.has_session_cookies else None
+        choice = self._proxy.redirects.find(
+            host.service, exchange.client, runtime.now, host.claims, request, runtime.wall_s
+        )
         return choice and choice.next_in_rotation()
 
     def failover_delay_s(self, exchange: ForwardedExchange, region: str) -> float | None:

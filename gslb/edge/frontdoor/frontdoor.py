@@ -26,12 +26,7 @@ from gslb.common.request_logs.request_log import renewed
 from gslb.common.telemetry import Counters
 from gslb.edge.frontdoor.forwarding import ForwardingProxy
 from gslb.edge.frontdoor.modes import PLAIN_NAVIGATION, SAFE, is_forwarded
-from gslb.edge.frontdoor.redirects import (
-    PreparedRedirect,
-    Redirects,
-    ServiceHost,
-    checked,
-)
+from gslb.edge.frontdoor.redirects import PreparedRedirect, Redirects, ServiceHost
 from gslb.errors import HttpError
 from gslb.http.access_lines import AccessLines
 from gslb.http.client_address import parse_networks
@@ -179,6 +174,11 @@ class FrontDoorConnection(RedirectConnection):
     def close_after_response(self) -> None:
         self.closing = True
 
+    @property
+    def _schemes(self) -> tuple[bytes, ...]:
+        """The schemes by which the client may have come. A trusted proxy may have ended TLS."""
+        return (b"http", b"https") if self.address in self.runtime.trusted else (self._scheme,)
+
     # The hot path
 
     def data_received(self, data: bytes) -> None:
@@ -211,7 +211,10 @@ class FrontDoorConnection(RedirectConnection):
         ):
             return False
         try:
-            redirect = self._find_redirect(service_host, self.address).next_in_rotation()
+            # With `plain_schemes`, neither cookies nor the client's TLS can change the redirect.
+            redirect = runtime.redirects.decide(
+                service_host, target, self.address, self._schemes, runtime.clock()
+            )
         except HttpError:
             return False
 
@@ -255,19 +258,19 @@ class FrontDoorConnection(RedirectConnection):
             to_head = head.method == b"HEAD"
             reply = self_report_response(report, runtime.date, close=self.closing, to_head=to_head)
             return reply, ""
-        redirect = None
+        request = None
         if service_host.has_session_cookies:
             request = Request(head.method, service_host.service, head.target, data[: head.end], b"")
-            redirect = runtime.redirects.find_by_session(
-                service_host.service, request, client, runtime.wall_s, service_host.claims
-            )
-        redirect = self._find_redirect(service_host, client, redirect).next_in_rotation()
-        has_tls = self.has_tls(head.specials)
-        if service_host.needs_adapting or (has_tls and not redirect.has_tls):
-            adapted = runtime.redirects.adapted(
-                redirect, service_host, head.target, client, runtime.clock(), has_tls=has_tls
-            )
-            redirect = checked(adapted, service_host, (b"https" if has_tls else b"http",))
+        redirect = runtime.redirects.decide(
+            service_host,
+            head.target,
+            client,
+            self._schemes,
+            runtime.clock(),
+            request,
+            runtime.wall_s,
+            has_tls=self.has_tls(head.specials),
+        )
         self._vote(head.host.decode("ascii"), client, HTTPStatus.FOUND)
         return self._redirect(redirect, head.method, head.target, service_host), redirect.region
 
@@ -300,16 +303,3 @@ class FrontDoorConnection(RedirectConnection):
         runtime.cells[redirect.cell] += 1
         runtime.cells[runtime.cell_302 if safe else runtime.cell_307] += 1
         return redirect.start(service_host, safe=safe) + target + self.head_end
-
-    def _find_redirect(
-        self, service_host: ServiceHost, client: Address, redirect: PreparedRedirect | None = None
-    ) -> PreparedRedirect:
-        """Return `redirect`, or else the engine's. Raises HttpError if it can't be used."""
-        runtime = self.runtime
-        redirect = redirect or runtime.redirects.find(
-            service_host.service, client, runtime.clock(), service_host.claims
-        )
-        # A trusted proxy in front of us may have terminated TLS.
-        may_end_tls = self.address in runtime.trusted
-        schemes = (b"http", b"https") if may_end_tls else (self._scheme,)
-        return checked(redirect, service_host, schemes)

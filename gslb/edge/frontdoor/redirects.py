@@ -8,6 +8,7 @@ import json
 import math
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
+from itertools import cycle
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
@@ -54,7 +55,7 @@ class ServiceHost(NamedTuple):
         has_path: Whether the service's URL in any region has a path.
         plain_schemes: The schemes for which a plain request gets the result of `Redirects.find` as
             it is, so that it needn't be parsed.
-        needs_adapting: Whether `Redirects.adapted` may change or refuse a redirect even if the
+        needs_adapting: Whether `Redirects.decide` may change or refuse that result even if the
             client keeps its TLS.
         plain_lines: The service's header lines for the redirect of a plain request, by scheme.
     """
@@ -91,7 +92,7 @@ class PreparedRedirect:
     """
 
     __slots__ = (
-        "_position",
+        "_turns",
         "cell",
         "for_http",
         "forwarded_cell",
@@ -122,14 +123,15 @@ class PreparedRedirect:
         self.origin = origin(url.encode())
         self.rotation: tuple[PreparedRedirect, ...] = ()
         self.for_http: PreparedRedirect | None = None
-        self._position = 0
+
+    def rotate(self, redirects: tuple[PreparedRedirect, ...]) -> None:
+        """Stand for these redirects, of which this is the first. The second one is used next."""
+        self.rotation = redirects
+        self._turns = cycle((*redirects[1:], self))
 
     def next_in_rotation(self) -> PreparedRedirect:
         """Return the next redirect of the rotation, or this one if there is none."""
-        if not self.rotation:
-            return self
-        self._position = (self._position + 1) % len(self.rotation)
-        return self.rotation[self._position]
+        return next(self._turns) if self.rotation else self
 
     def start(self, requested: ServiceHost, *, safe: bool) -> bytes:
         """Return the response up to the target. `safe` is true for a GET or a HEAD."""
@@ -158,37 +160,11 @@ class PreparedRedirect:
         return False
 
 
-def checked(
-    redirect: PreparedRedirect | None, requested: ServiceHost, schemes: Sequence[bytes]
-) -> PreparedRedirect:
-    """Return the redirect if it can be used.
-
-    Raises:
-        HttpError: 503 if there is no redirect, and 508 if it `leads_back`.
-    """
-    if redirect is None:
-        raise HttpError(
-            "no region of this service can take this client",
-            blame="us",
-            status=503,
-            reason="no_region",
-        )
-    if redirect.leads_back(requested, schemes):
-        raise HttpError(
-            "the redirect would lead to the same URL",
-            blame="us",
-            status=508,
-            reason="redirect_loop",
-        )
-    return redirect
-
-
 class Redirects:
     """Finds the redirect for a request, and caches the steering decisions behind it.
 
-    `requested` maps the Host field to a service. `find_by_session` then returns the redirect for a
-    client with a session cookie, and `find` that for any other client. `adapted` fits either to the
-    request's scheme and target.
+    `requested` maps the Host field to a service, and `decide` returns the redirect that a request
+    gets. One that is forwarded needs only a region, which `find` returns.
 
     An instance belongs to one World. The front door replaces it when `still_valid` is false.
     """
@@ -261,10 +237,65 @@ class Redirects:
             raise bad_request("unknown_host", "no service of this name is configured here", 421)
         return service_host
 
+    def decide(
+        self,
+        host: ServiceHost,
+        target: bytes,
+        client: Address,
+        schemes: Sequence[bytes],
+        now: float,
+        request: Request | None = None,
+        wall_s: int = 0,
+        *,
+        has_tls: bool = False,
+    ) -> PreparedRedirect:
+        """Return the redirect that a request gets.
+
+        Args:
+            host: Its service.
+            target: Its path and query.
+            client: The address by which it is steered.
+            schemes: The schemes by which the client may have come.
+            now: The monotonic time.
+            request: See `find`.
+            wall_s: See `find`.
+            has_tls: Whether the client's own connection has TLS.
+
+        Raises:
+            HttpError: 503 if no region may take the client, 508 if the redirect `leads_back`, and
+                400 if the target could leave the path of a URL.
+        """
+        redirect = self.find(host.service, client, now, host.claims, request, wall_s)
+        if redirect is None or redirect.leads_back(host, schemes):
+            raise _refusal(redirect)
+        if redirect.rotation:
+            redirect = redirect.next_in_rotation()
+
+        if host.needs_adapting or (has_tls and not redirect.has_tls):
+            redirect = self._adapted(redirect, host, target, client, now, has_tls=has_tls)
+            if redirect is None or redirect.leads_back(host, schemes):
+                raise _refusal(redirect)
+        return redirect
+
     def find(
-        self, service: str, client: Address, now: float, claims: Claims = ()
+        self,
+        service: str,
+        client: Address,
+        now: float,
+        claims: Claims = (),
+        request: Request | None = None,
+        wall_s: int = 0,
     ) -> PreparedRedirect | None:
-        """Return the redirect for a client of a service; None if no region of it has a URL."""
+        """Return the redirect for a client of a service; None if no region of it has a URL.
+
+        Pass the `request` and the Unix time if the service `has_session_cookies`. A session takes
+        precedence over steering.
+        """
+        if request is not None and (
+            redirect := self.find_by_session(service, request, client, wall_s, claims)
+        ):
+            return redirect
+
         key = service, claims, client
         redirect = self._by_client.get(key)
         if redirect is None or redirect.valid_until <= now:
@@ -286,7 +317,7 @@ class Redirects:
         redirect = self._decisions.find_without(frozenset(regions), service, client, now, claims)
         return redirect and redirect.next_in_rotation()
 
-    def adapted(
+    def _adapted(
         self,
         redirect: PreparedRedirect,
         host: ServiceHost,
@@ -351,6 +382,20 @@ class Redirects:
         return None
 
 
+def _refusal(redirect: PreparedRedirect | None) -> HttpError:
+    """Return the error for a redirect that is missing, or that `leads_back`."""
+    if redirect is None:
+        return HttpError(
+            "no region of this service can take this client",
+            blame="us",
+            status=503,
+            reason="no_region",
+        )
+    return HttpError(
+        "the redirect would lead to the same URL", blame="us", status=508, reason="redirect_loop"
+    )
+
+
 def _host_template(plan: Plan, service: Service) -> ServiceHost:
     """Return a ServiceHost with the fields that depend only on the service."""
     urls = {region.name: service.url_of(region) for region in service.regions}
@@ -394,7 +439,7 @@ def _decision_to_redirect(
 
     # The first redirect represents the decision in the cache, and holds the rotation.
     if len(redirects) > 1:
-        redirects[0].rotation = redirects
+        redirects[0].rotate(redirects)
     return redirects[0]
 
 

@@ -389,6 +389,13 @@ def test_the_client_behind_proxies(door, world, fields, region):
     assert [fields["x-gslb-region"] for _, fields in responses] == [region] * 2
 
 
+def test_a_plain_request_is_steered_by_the_client_in_a_custom_real_ip_header(door):
+    """It is sent alone, and the header looks like any other, so the request suits the fast path."""
+    door.swap(World(plan(("127.0.0.0/8",), real_ip_header="cf-connecting-ip"), UP))
+    [(_, fields)] = parse(door.exchange(get("/", "www.example.com", "CF-Connecting-IP: 12.0.0.1")))
+    assert fields["x-gslb-region"] == "us"
+
+
 def test_one_connection_many_clients(door):
     """A trusted proxy's connection carries requests of several clients: none gets another's answer."""
     door.swap(TRUSTING)
