@@ -257,7 +257,11 @@ class EdgeHolds:
         state = SavedServing(
             regions={name: regions for name, regions in self.with_clients().items() if regions},
             epochs={name: epoch for name, epoch in epochs.items() if epoch and epoch != NO_EPOCH},
-            taken_out={key: one.epoch for key, one in self._regions() if one.epoch},
+            taken_out={
+                key: one.epoch
+                for key, one in self._regions()
+                if one.epoch and one.stage is Stage.TAKEN_OUT
+            },
             vacated=self.keys_in(Stage.VACATED),
             seen_lost=tuple(key for key, one in self._regions() if one.was_seen_lost),
             edges=tuple(sorted(self._losses.heard_edges)) if self.records else (),

@@ -67,8 +67,8 @@ class RegionRecord:
         timer: Its recent failures, while it has clients.
         left_s: What is left of the delay, while it is FAILING.
         doubt: Why it isn't held, while it is UNPROVEN, NEVER_REACHED or VACATED.
-        epoch: `Orders.epoch`, while it is TAKEN_OUT. If the override ends and this is unchanged, it
-            has expired, and the region is held. An undrain would have changed it.
+        epoch: `Orders.epoch`, while it is TAKEN_OUT or HELD. If the override ends and this is
+            unchanged, it has expired, and the region is held. An undrain would have changed it.
         disputed_at: When another edge last saw it up, while this edge saw it down.
         was_seen_lost: This edge has seen it fail, and not recover. It is saved, so that after a
             restart the edge doesn't mistake the outage for a link that was never open.
@@ -83,7 +83,7 @@ class RegionRecord:
     was_seen_lost: bool = False
 
 
-_IDLE, _HELD = RegionRecord(), RegionRecord(Stage.HELD)
+_IDLE = RegionRecord()
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,7 +216,7 @@ class _Step:
         for name in filter(self._service.has_manual_failback_in, self.regions):
             orders, before = self._seen.orders[name], self.regions[name]
             if orders.stop is Stop.HOLD:
-                self.regions[name] = _HELD
+                self.regions[name] = RegionRecord(Stage.HELD, epoch=orders.epoch)
             elif orders.stop is not Stop.NONE:
                 stage = self._stage_while_stopped(name, before.stage, orders.stop)
                 if stage is Stage.TAKEN_OUT and orders.stop is Stop.EXPIRING:
@@ -227,6 +227,10 @@ class _Step:
                     self.regions[name] = RegionRecord(stage)
             elif before.stage is Stage.TAKEN_OUT and before.epoch == orders.epoch:
                 self._hold(name, orders.epoch)  # the override expired while this edge was away
+            elif orders.has_expired and before.epoch and before.epoch < orders.epoch:
+                # Without Redis, a drain is set at each node, with a stamp of its own. A later one
+                # has arrived only after its expiry, and replaced the hold. Nobody has undrained.
+                self._hold(name, orders.epoch)
             elif before.stage in {Stage.TAKEN_OUT, Stage.HELD}:
                 # An operator has undrained it. If it is still down, it gets its clients back when
                 # it recovers, and isn't held again for the same outage.
@@ -372,7 +376,7 @@ class _Step:
             waiting = [name for name in waiting if name not in turn]
 
     def _hold(self, name: str, continues: Stamp | None = None) -> None:
-        self.regions[name] = _HELD
+        self.regions[name] = RegionRecord(Stage.HELD, epoch=continues)
         self._held.add(name)
         self.holds.append(NewHold(name, continues))
 

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from gslb.common.lww_map import Stamp
 from gslb.control.overrides.holds import Epochs, HoldIndex
-from gslb.health.overrides.kinds import Hold, Override
+from gslb.health.overrides.kinds import Hold, Override, TakeOut, Weight, stops_clients
 from gslb.model import Service
 
 # An edge sets the hold this long before an override expires. Otherwise the region's nodes, which
@@ -31,11 +31,13 @@ class Orders(NamedTuple):
     Attributes:
         epoch: The stamp of the newest entry for it, including tombstones. An expiry doesn't change it.
         is_regional: Whether the override that stops it, or has expired, is for the whole region.
+        has_expired: Whether the newest entry is an operator's override that stopped it, and is over.
     """
 
     stop: Stop = Stop.NONE
     epoch: Stamp = NO_EPOCH
     is_regional: bool = False
+    has_expired: bool = False
 
 
 def read_orders(
@@ -62,7 +64,12 @@ def read_orders(
         if last is None:
             return Orders()
         cause = present.of(service, region) or ever.of(service, region) or last
-        return Orders(stop(service, region), last.stamp, not cause.parsed_target.service)
+        is_lasting = (
+            isinstance(last, TakeOut | Weight) and stops_clients(last) and not last.lease_id
+        )
+        has_expired = is_lasting and not last.is_active(now_ms)
+        is_regional = not cause.parsed_target.service
+        return Orders(stop(service, region), last.stamp, is_regional, has_expired)
 
     return {
         service.name: {region.name: orders(service.name, region.name) for region in service.regions}

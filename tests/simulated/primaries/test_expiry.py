@@ -3,6 +3,7 @@
 import pytest
 
 from tests.simulation.active_passive import PRIMARY, STANDBY, cut, stays, waiting
+from tests.simulation.cluster import admin_url
 from tests.simulation.helpers import (
     RETURN_S,
     SPREAD_S,
@@ -138,3 +139,23 @@ def test_a_second_drain_does_not_shorten_the_first(new_cluster):
 
     cluster.output("drain", "dublin", "--for", "2s", "--break-glass", "--reason", "repaired")
     cluster.until(lambda: cluster.resolve() == ["dublin"], within_s=3)
+
+
+def test_a_drain_that_arrives_after_its_expiry_does_not_end_the_hold(new_cluster):
+    cluster = new_cluster(edge_count=2, store_count=1, servers_per_region=1)
+    configure(cluster, steering=["failover"])
+    cluster.file("dublin.yaml").add("failback", "manual")
+    start(cluster)
+    cluster.kill("redis")
+    cluster.wait(1)
+    for name in "edge-1", "edge-2", "dublin":  # the copy of the region's node gets the later stamp
+        with cluster.on(name) as node:
+            url = admin_url(node)
+        cluster.gslb("drain", "dublin", "--for", "6s", "--node", url, "--break-glass", on=name)
+        cluster.wait(0.1)
+    cluster.wait(8)
+    cluster.start("redis")
+    stays(cluster, STANDBY, for_s=10)
+
+    cluster.output("undrain", "dublin")
+    cluster.until(lambda: dns_regions(cluster) == PRIMARY, RETURN_S)

@@ -95,7 +95,7 @@ class World:
         evidence = {region: self.evidence(site, region) for region in down}
         for region in set(SITES) - down.keys():
             self.objections.pop((site, region), None)
-        drained = {*edge.held, *edge.record.in_stages({Stage.TAKEN_OUT})}
+        drained = {*edge.held, *edge.record.in_stages({Stage.TAKEN_OUT, Stage.HELD})}
         for region in edge.look(self.now - edge.now, evidence=evidence, **down):
             assert region in drained or self.is_lost_to_most(region), "a hold without a real loss"
         # No client skips a region that could take it back later, unless the operator has said so.

@@ -30,7 +30,7 @@ def orders_of_eu(overrides, now_ms=1):
 def test_the_kind_of_override(target, action, fields, stop):
     overrides = Overrides("edge-1")
     override = set_override(overrides, target, action, **fields)
-    assert orders_of_eu(overrides) == (stop, override.stamp, "@" not in target)
+    assert orders_of_eu(overrides) == (stop, override.stamp, "@" not in target, False)
 
 
 def test_an_undrain_changes_the_epoch_but_an_expiry_and_other_targets_do_not():
