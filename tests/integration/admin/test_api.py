@@ -109,6 +109,9 @@ class View(AdminView):
     def _processes(self):
         return [SimpleNamespace(role="worker", ready=self.node.ok)]
 
+    async def _sample_answers(self):
+        return await self.node.answers()
+
 
 class Explanations(ExplainApi):
     def __init__(self):
