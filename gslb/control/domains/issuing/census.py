@@ -11,8 +11,6 @@ from gslb.control.domains.models import Domain
 from gslb.control.domains.progress import OTHER, QUEUED, DomainProgress, DomainState, state_of
 from gslb.model.problems import Problem, Subject
 
-CONFLICT = "conflict"  # as a state in the metric
-
 
 @dataclass(slots=True)
 class DomainCensus:

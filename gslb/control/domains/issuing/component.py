@@ -39,7 +39,7 @@ from gslb.control.domains.issuing.agenda import (
     first_check_s,
 )
 from gslb.control.domains.issuing.allowance import OrderRank
-from gslb.control.domains.issuing.census import CONFLICT, DomainCensus
+from gslb.control.domains.issuing.census import DomainCensus
 from gslb.control.domains.issuing.checks import DomainChecks
 from gslb.control.domains.issuing.destination import DomainVerdict
 from gslb.control.domains.issuing.edges import (
@@ -53,6 +53,7 @@ from gslb.control.domains.issuing.orders import DomainOrders
 from gslb.control.domains.issuing.renewals import DomainRenewals
 from gslb.control.domains.models import Domain
 from gslb.control.domains.progress import QUEUED, UNAVAILABLE, DomainState
+from gslb.control.domains.responses import CONFLICT
 from gslb.control.domains.store.component import DomainStore
 from gslb.control.plans.component import Plans
 from gslb.model import Plan
