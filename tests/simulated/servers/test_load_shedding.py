@@ -20,12 +20,13 @@ SHEDDING = "is overloaded, and gets no new requests"
 class QueueingServer(Server):
     """Answers five requests a second with two workers, also if their clients have left."""
 
+    work_s = 0.4
     _free_at = (0.0, 0.0)
 
     def receive(self, head, transport):
         now = asyncio.get_running_loop().time()
         first, second = sorted(self._free_at)
-        done_at = max(now, first) + (0.0 if head.startswith("GET /health") else 0.4)
+        done_at = max(now, first) + (0.0 if head.startswith("GET /health") else self.work_s)
         self._free_at = done_at, second
         self._respond(transport, 200, done_at - now)
 
@@ -110,10 +111,12 @@ def test_load_shedding_can_be_turned_off(new_cluster):
     assert results_of_next(cluster, 2) == {"timeout"}
 
 
-@pytest.mark.parametrize(("busy_s", "patience_s"), [(0, 1), (6, 10)])
+@pytest.mark.parametrize(("busy_s", "patience_s", "work_s"), [(0, 1, 0.1), (6, 10, 0.4)])
 def test_a_region_whose_servers_hang_fails_over_as_usual(
-    new_cluster, monkeypatch, busy_s, patience_s
+    new_cluster, monkeypatch, busy_s, patience_s, work_s
 ):
+    """With impatient clients, this holds only if pages take under half a second, with their queue."""
+    monkeypatch.setattr(QueueingServer, "work_s", work_s)
     monkeypatch.setattr(crowds, "PATIENCE_S", patience_s)
     cluster = with_peak(new_cluster, regions=2, peak_s=busy_s)
     cluster.wait(busy_s)
