@@ -224,6 +224,8 @@ def check_edge(random, cluster, world, locator):
         address = ip_address(client)
         kind = random.choice(("A", "AAAA"))
         answered = dns_regions(responder, FENCED, kind, client)
+        if kind == "AAAA" and not answered:  # its region may have lost IPv6 (rule 1)
+            answered = dns_regions(responder, FENCED, "A", client)
         assert answered, "it gets an answer even if all its regions are down"
         assert answered <= permitted
         for region, host in cluster.hosts.items():
@@ -266,9 +268,11 @@ def check_region(random, cluster, proxy):
             message = b"GET / HTTP/1.1\r\nHost: %b\r\n\r\n" % host.encode()
             exchange = SimpleNamespace(
                 host=host,
+                sent_host=host,
                 path=b"/",
                 hop=None,
                 is_from_region=False,
+                is_for_domain=False,
                 placement=INITIAL_PLACEMENT,
                 route=route,
                 as_received=message,
