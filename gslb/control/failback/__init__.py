@@ -6,6 +6,7 @@ A region is *lost* for a service when an edge considers it unable to serve that 
 
 Begin with record.py, which has the states and the step, and proof.py, which says when a loss counts.
 losses.py, stops.py and witnesses.py collect their input, and edge_holds.py carries out the result.
-missed_holds.py and catch_up.py are for a node that returns, and may have missed a hold.
+missed_holds.py and catch_up.py are for a node that returns, and may have missed a hold, and
+region_holds.py for a region node whose drain expires while it hears no edge.
 What a hold does is in control/overrides/holds.py.
 """

@@ -22,9 +22,8 @@ from gslb.control.failback.record import (
 from gslb.control.failback.stops import EXPIRY_LEAD_MS, NO_EPOCH, Orders, read_orders
 from gslb.control.failback.witnesses import Witnesses
 from gslb.control.overrides.component import OverrideControl
-from gslb.control.overrides.holds import manual_services
+from gslb.control.overrides.holds import hold_targets, manual_services
 from gslb.health.overrides.kinds import Hold
-from gslb.health.overrides.override_map import OVERRIDES_MAX
 from gslb.health.services.probes import Pair
 from gslb.model import OverrideTarget, Plan, Service, Status, service_key
 from gslb.runtime.context import NodeContext
@@ -148,11 +147,7 @@ class EdgeHolds:
         status: Status,
         orders: Mapping[str, Mapping[str, Orders]],
     ) -> dict[str, Stamp | None]:
-        """Return the argument of `OverrideControl.hold` for the new holds in one region.
-
-        One entry holds the whole region if that is what has failed or was drained, and its own
-        failback is manual. It also does if the map has no room for an entry for each service.
-        """
+        """Return the argument of `OverrideControl.hold` for the new holds in one region."""
         assert self._plan is not None
         is_regional = all(
             orders[service][region].is_regional
@@ -160,14 +155,13 @@ class EdgeHolds:
             else is_lost(status.regions[region])
             for service, hold in holds.items()
         )
-        has_room = len(self._overrides.active()) + len(holds) <= OVERRIDES_MAX
-        is_manual = math.isinf(self._plan.regions[region].failback_s)
-        # A hold of the whole region would also move the clients of a service whose delay still runs.
-        is_awaited = any(record.of(region).stage in KEPT for record in self.records.values())
-        if is_regional and (not has_room or (is_manual and not is_awaited)):
-            epochs = [hold.continues for hold in holds.values()]
-            return {region: max(filter(None, epochs)) if all(epochs) else None}
-        return {service_key(service, region): hold.continues for service, hold in holds.items()}
+        return hold_targets(
+            self._plan.regions[region],
+            {service: hold.continues for service, hold in holds.items()},
+            len(self._overrides.active()),
+            is_regional=is_regional,
+            is_awaited=any(record.of(region).stage in KEPT for record in self.records.values()),
+        )
 
     def _decide_provisional_holds(
         self, losses: Mapping[Pair, Loss], status: Status, now: float

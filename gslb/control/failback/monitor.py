@@ -25,6 +25,7 @@ from gslb.control.failback.problems import (
 )
 from gslb.control.failback.record import KEPT
 from gslb.control.failback.region_failback import RegionFailback
+from gslb.control.failback.region_holds import RegionHolds
 from gslb.control.failback.witnesses import Witnesses
 from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.servers.monitor import ServerMonitor
@@ -45,7 +46,7 @@ log = logging.getLogger("gslb.control")
 
 
 class FailbackMonitor(Component):
-    """Only edges time the failover delays, and begin holds. Region nodes follow their reports.
+    """Edges time the failover delays, and hold failed regions. Region nodes follow their reports.
 
     The evaluator calls `without_pools`, `evaluate`, `with_results` and `last_resort`, in this order.
     """
@@ -72,6 +73,7 @@ class FailbackMonitor(Component):
         losses = Losses(context, plans, members, regions, checks, witnesses)
         self._edge = EdgeHolds(context, overrides, losses, witnesses)
         self._region = RegionFailback(context, plans, members, regions.health, servers, witnesses)
+        self._region_holds = RegionHolds(context, plans, members, overrides)
         self.catch_up = CatchUp(
             context, plans, members, overrides, witnesses, is_cold_start=is_cold_start
         )
@@ -123,6 +125,7 @@ class FailbackMonitor(Component):
             kept = set(self._edge.keys_in(*KEPT))
         else:
             self._region.evaluate(self._services, status, now)
+            self._region_holds.evaluate(self._services, status, now)
             self._failovers_in_s = at_edges
             kept = set(at_edges)
         overrides = self._overrides.active()

@@ -5,11 +5,13 @@ a Hold, a drain, `force down` or a weight of 0. `Status.held` lists these region
 one of them while there is a choice (see `without_held` in steering/restrictions.py). That includes
 clients with a session, unless the operator lets them stay with `gslb drain --sessions-until`.
 
-control/failback/ decides when an edge sets a Hold.
+control/failback/ decides when a node sets a Hold.
 """
 
+import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
+from gslb.common.lww_map import Stamp
 from gslb.health.overrides.index import OverrideIndex
 from gslb.health.overrides.kinds import (
     Drain,
@@ -23,7 +25,8 @@ from gslb.health.overrides.kinds import (
     stops_clients,
     weights_in,
 )
-from gslb.model import RegionStatus, Service, State, Status, service_key
+from gslb.health.overrides.override_map import OVERRIDES_MAX
+from gslb.model import Region, RegionStatus, Service, State, Status, service_key
 from gslb.steering.restrictions import has_manual_failback
 from gslb.steering.standbys import regions_with_clients, usual_regions
 
@@ -127,6 +130,32 @@ def is_replaced(service: Service, region: str, held: Collection[str], status: St
     return (
         bool(takers) and region not in takers and would_get_clients(service, region, held, status)
     )
+
+
+def hold_targets(
+    region: Region,
+    epochs: Mapping[str, Stamp | None],
+    active_count: int,
+    *,
+    is_regional: bool,
+    is_awaited: bool = False,
+) -> dict[str, Stamp | None]:
+    """Return the argument of `OverrideControl.hold`: an entry for the region, or one for each service.
+
+    Args:
+        region: One entry holds it for all services only if its own failback is manual, or if the map
+            has no room for an entry for each service.
+        epochs: By service, as for `OverrideControl.hold`.
+        active_count: The number of active overrides.
+        is_regional: Whether the whole region has failed or was drained.
+        is_awaited: Whether the delay of another service still runs, whose clients must not move yet.
+    """
+    has_room = active_count + len(epochs) <= OVERRIDES_MAX
+    is_manual = math.isinf(region.failback_s)
+    if is_regional and (not has_room or (is_manual and not is_awaited)):
+        stamps = epochs.values()
+        return {region.name: max(filter(None, stamps)) if all(stamps) else None}
+    return {service_key(service, region.name): epoch for service, epoch in epochs.items()}
 
 
 def stopped_by(

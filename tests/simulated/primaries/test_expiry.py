@@ -1,5 +1,7 @@
 """With a manual failback, no timer sends writes back to the primary (rule 34)."""
 
+import time
+
 import pytest
 
 from tests.simulation.active_passive import PRIMARY, STANDBY, cut, stays, waiting
@@ -141,21 +143,84 @@ def test_a_second_drain_does_not_shorten_the_first(new_cluster):
     cluster.until(lambda: cluster.resolve() == ["dublin"], within_s=3)
 
 
-def test_a_drain_that_arrives_after_its_expiry_does_not_end_the_hold(new_cluster):
+def with_one_redis(new_cluster):
     cluster = new_cluster(edge_count=2, store_count=1, servers_per_region=1)
     configure(cluster, steering=["failover"])
     cluster.file("dublin.yaml").add("failback", "manual")
     start(cluster)
+    return cluster
+
+
+def writes_stay_at_the_standby(cluster, for_s):
+    for _ in range(4 * for_s):
+        assert request(cluster, "dublin", "POST").body == b"virginia-web-1"
+        stays(cluster, STANDBY, for_s=0.25)
+
+
+def drain_without_redis(cluster, *nodes):
+    """The copy of the last node gets the latest stamp."""
     cluster.kill("redis")
     cluster.wait(1)
-    for name in "edge-1", "edge-2", "dublin":  # the copy of the region's node gets the later stamp
+    for name in nodes:
         with cluster.on(name) as node:
             url = admin_url(node)
         cluster.gslb("drain", "dublin", "--for", "6s", "--node", url, "--break-glass", on=name)
         cluster.wait(0.1)
-    cluster.wait(8)
+    cluster.wait(SPREAD_S)
+
+
+def test_a_drain_at_each_node_leaves_a_hold_also_when_redis_returns(new_cluster):
+    cluster = with_one_redis(new_cluster)
+    drain_without_redis(cluster, "edge-1", "edge-2", "dublin")
+    writes_stay_at_the_standby(cluster, for_s=7)
     cluster.start("redis")
-    stays(cluster, STANDBY, for_s=10)
+    writes_stay_at_the_standby(cluster, for_s=8)
+    assert waiting(cluster) == ["dublin"]
 
     cluster.output("undrain", "dublin")
     cluster.until(lambda: dns_regions(cluster) == PRIMARY, RETURN_S)
+    assert request(cluster, "dublin", "POST").body == b"dublin-web-1"
+
+
+def test_a_drain_that_arrives_after_its_expiry_does_not_end_the_hold(new_cluster):
+    cluster = with_one_redis(new_cluster)
+    drain_without_redis(cluster, "edge-1", "edge-2", "virginia")
+    cluster.wait(7)
+    cluster.start("redis")
+    stays(cluster, STANDBY, for_s=10)
+
+
+@pytest.mark.parametrize("lost_before_s", [6, 3.1])
+def test_a_region_holds_itself_if_redis_is_lost_before_its_drain_expires(
+    new_cluster, lost_before_s
+):
+    cluster = with_one_redis(new_cluster)
+    cluster.output("drain", "dublin", "--for", "12s")
+    (drain,) = cluster.status().overrides
+    cluster.wait(drain.until_unix_s - time.time() - lost_before_s)
+    cluster.kill("redis")
+    writes_stay_at_the_standby(cluster, for_s=9)
+    assert waiting(cluster, "dublin") == ["dublin"]
+
+
+def test_an_undrain_that_the_region_has_missed_ends_the_hold_that_it_set_itself(new_cluster):
+    cluster = started(new_cluster)
+    cluster.output("drain", "dublin", "--for", "10s")
+    cluster.wait(SPREAD_S)
+    with cut(cluster, ["dublin"], ["redis", "redis-2", WITNESS]):
+        cluster.gslb("undrain", "dublin")
+        cluster.wait(12)
+        assert waiting(cluster, "dublin") == [TARGET]
+    cluster.until(lambda: waiting(cluster, "dublin") == [], within_s=10)
+    cluster.until(lambda: dns_regions(cluster) == PRIMARY, RETURN_S)
+    stays(cluster, PRIMARY, for_s=3)
+
+
+def test_without_redis_a_drain_that_has_moved_nobody_just_expires(new_cluster):
+    cluster = with_one_redis(new_cluster)
+    cluster.kill("virginia")
+    cluster.wait(5)
+    drain_without_redis(cluster, "edge-1", "edge-2", "dublin")
+    cluster.wait(7)
+    assert waiting(cluster, "dublin") == []
+    assert request(cluster, "dublin", "POST").body == b"dublin-web-1"
