@@ -10,6 +10,7 @@ from collections.abc import Collection
 from itertools import product
 from urllib.parse import unquote_to_bytes
 
+from gslb.balancer.routing.router import Router
 from gslb.common.reuse import once_per_object
 from gslb.http.client_address import parse_address
 from gslb.http.request import Request, host_name
@@ -129,20 +130,21 @@ def is_also_served_directly(route: Route, balancer: Balancer) -> bool:
     """
     assert route.rewrite is not None
     assert route.rewrite.prefix is not None
-    path, direct = f"{route.rewrite.prefix.rstrip('/')}/*", _direct_routes(balancer)
-    return any((host, path, pool) in direct for host in (*route.hosts, "") for pool in route.pools)
+    path = (
+        f"{route.rewrite.prefix.rstrip('/')}/~/~"  # only a route for all paths there matches this
+    )
+    routers = filter(None, map(_direct_routers(balancer).get, route.pools))
+    return any(router.find(host, path) for router in routers for host in route.hosts or ("",))
 
 
 @once_per_object
-def _direct_routes(balancer: Balancer) -> set[tuple[str, str, str]]:
-    """Return the host, the path and the pool of each route without a rewrite."""
-    return {
-        (host, route.path or "/*", pool)
-        for route in balancer.routes
-        if route.rewrite is None
-        for host in route.hosts or ("",)
-        for pool in route.pools
-    }
+def _direct_routers(balancer: Balancer) -> dict[str, Router[Route]]:
+    """Return the routes without a rewrite, by pool."""
+    by_pool: dict[str, list[Route]] = {}
+    for route in balancer.routes:
+        for pool in route.pools if route.rewrite is None else ():
+            by_pool.setdefault(pool, []).append(route)
+    return {pool: Router(routes, routes) for pool, routes in by_pool.items()}
 
 
 def location_path(head: bytes) -> bytes | None:

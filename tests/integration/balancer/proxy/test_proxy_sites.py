@@ -218,10 +218,24 @@ async def test_the_cookie_of_an_application_below_a_path_is_corrected(region, is
     assert (await region.ask("/app/admin/login")).fields["set-cookie"].endswith(f"s=1; Path={path}")
 
 
-async def test_no_copy_of_a_cookie_outlives_a_logout_by_a_route_without_the_rewrite(region):
-    routes = route("/app/*"), route("/*", rewrite={"prefix": "/app/"})
-    await region.run(*routes, reply=response(200, "Set-Cookie: s=1; Path=/app"))
-    assert (await region.ask("/login")).fields["set-cookie"] == "s=1; Path=/app"
+@pytest.mark.parametrize(
+    ("other", "path"),
+    [
+        (route("/store/*"), "/store"),
+        (route("/store*"), "/store"),
+        (route("/*"), "/store"),
+        ({"pool": "web"}, "/store"),
+        (route({"regex": "/(store|blog)/.*"}), "/store"),
+        (route({"regex": r"/store/[a-z]+\.png"}), "/shop"),
+        (route("/static/*"), "/shop"),
+    ],
+)
+async def test_a_cookie_is_copied_unless_a_logout_could_take_a_route_without_the_rewrite(
+    region, other, path
+):
+    shop = route("/shop/*", rewrite={"prefix": "/store/"})
+    await region.run(shop, other, reply=response(200, "Set-Cookie: s=1; Path=/store"))
+    assert (await region.ask("/shop/login")).fields["set-cookie"].endswith(f"s=1; Path={path}")
 
 
 # `when: success`
