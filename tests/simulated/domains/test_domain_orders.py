@@ -289,6 +289,27 @@ def test_a_refused_domain_pages_nobody_if_its_retry_gets_no_result(new_cluster, 
     assert "domain renewals" not in certificate_problems(cluster)
 
 
+def test_an_old_refusal_does_not_hide_a_lasting_outage_of_the_ca(new_cluster, monkeypatch):
+    monkeypatch.setattr("gslb.control.domains.issuing.orders.LASTING_FAILURES", 3)
+    cluster, ca = started(new_cluster)
+    add_with_cname(cluster, ca, SHOP)
+    until_shown(cluster, SHOP, "active")
+    ca.refusals[SHOP] = OrderError("SERVFAIL", kind="dns")
+    ca.skip(65 * DAY_S)
+    add(cluster, SHOP)
+    until_shown(cluster, SHOP, "can't look up its DNS records")
+    del ca.refusals[SHOP]
+    cluster.until(lambda: len(ca.orders_for()) == 2 and ca.orders_for()[-1].serial, 30, poll_s=1)
+    cluster.wait(3)
+    ca.unreachable_from.update(cluster.topology.edges)
+    ca.skip(23 * DAY_S)
+    add(cluster, SHOP)
+    cluster.wait(4)
+    assert "domain renewals" not in certificate_problems(cluster)
+    cluster.until(lambda: "domain renewals" in certificate_problems(cluster), 90, poll_s=2)
+    assert "a fault on our side" in shown(cluster, SHOP)
+
+
 def test_certificates_that_the_ca_cannot_validate_page_only_if_that_is_so_for_all(new_cluster):
     async def elsewhere(name):  # as with DNS that depends on the continent
         return [ca.dns.host.address]

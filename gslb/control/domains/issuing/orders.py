@@ -38,6 +38,8 @@ lazy from gslb.control.certificates.acme.client import AcmeClient, AcmeOrder
 
 # If the CA fails to connect for so many customers in a row, the fault is ours, such as a firewall.
 UNREACHED_MIN = 3
+# After so many failures in a row, which take five minutes, a fault of ours outweighs an old refusal.
+LASTING_FAILURES = 7
 _SAVED_LEDGER = ReportType(OrderLedger, default=OrderLedger())
 
 log = logging.getLogger("gslb.certificates")
@@ -120,6 +122,18 @@ class DomainOrders:
             new = replace(new, delay=old.delay)
         await self._store.put_progress(domain.name, new)
 
+    async def record_fault(self, domain: Domain, failures: int) -> None:
+        """Note that a fault of ours, with so many failures in a row, prevents an order.
+
+        If it lasts, it replaces a refusal, whose cause may be gone. Otherwise the certificate would
+        expire without an alert.
+        """
+        if failures < LASTING_FAILURES:
+            await self.record(domain, delay=UNAVAILABLE)
+        else:
+            progress = replace(self.progress(domain), delay=UNAVAILABLE)
+            await self._store.put_progress(domain.name, progress)
+
     async def _record_attempt(self, domain: Domain, attempt: OrderAttempt, delay: str) -> None:
         if domain.certificate is None:
             self._save(self.ledger.with_order(domain.name, attempt, self._context.unix_s()))
@@ -155,7 +169,8 @@ class DomainOrders:
                 return await self._dns.verify_zone(entry)
             except OrderError as error:
                 self._note_unready(domain, verdict, error)
-        await self.record(domain, delay=UNAVAILABLE)
+        setback = self._unready.get((domain.service, verdict), Setback())
+        await self.record_fault(domain, setback.count)
         return None
 
     # The order
