@@ -318,7 +318,7 @@ def _ask_for_limit() -> int | None:
     _explain(
         "\ngslb can protect your servers from overload, by queueing the requests that they have no "
         "room for.\nA server with 4 workers of 2 threads each handles 8 requests at once.\n"
-        "Each open WebSocket or long poll counts as one. If you have these, keep the default."
+        "If you have WebSockets, event streams or long polls, keep the default."
     )
     return _ask("How many requests does one server handle at once?", limit_for_concurrency, UNKNOWN)
 
