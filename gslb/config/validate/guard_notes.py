@@ -1,6 +1,7 @@
 """The notes of ``gslb check`` about what guards cover. guards.py has the errors."""
 
 import json
+import re
 from collections.abc import Hashable, Iterator, Mapping
 from contextlib import suppress
 from itertools import chain
@@ -18,6 +19,8 @@ from gslb.config.schema.service_routes import ServiceRoute
 from gslb.config.validate.guards import all_ways, services_at_other_balancers
 from gslb.model import Route
 
+_match_dotfiles_of_folder = re.compile(r"([^*]+)/\.\*").fullmatch
+
 
 def guard_notes(config: Config, tables: Mapping[str, RouteTable]) -> Iterator[Remark]:
     """Yield all these notes, each about its host. Those of routes for all hosts are about the region."""
@@ -32,7 +35,7 @@ def guard_notes(config: Config, tables: Mapping[str, RouteTable]) -> Iterator[Re
 
 
 def _note_paths(table: RouteTable) -> Iterator[tuple[str, str]]:
-    """Note the paths that a guard closes without naming them."""
+    """Note the paths that a guard closes without naming them, and those that it only seems to close."""
     implicit = set(map(id, implicit_guards(table.routes)))
     for site in table.sites if table.has_guards else ():
         for guard in (one for one in site.routes if one.is_guard):
@@ -42,6 +45,13 @@ def _note_paths(table: RouteTable) -> Iterator[tuple[str, str]]:
                     f"the guard of {guard.path} also covers {paths}. Write `path: [{guard.path}, "
                     f"{paths}]` if it should. To open these paths, add `{_reopening(table, guard, other)}` "
                     f"before the route for {other.path_label}, with the other keys of that route"
+                )
+                yield site.host, note
+            # Other guards with such a path are an error: see nginx_syntax.py.
+            if guard.refuses_all and (folder := _match_dotfiles_of_folder(guard.path)):
+                note = (
+                    f"the guard of {guard.path} covers only names that begin with a dot. Write "
+                    f"{guard.path}* if it should, or {folder[1]}/* for the whole folder"
                 )
                 yield site.host, note
 

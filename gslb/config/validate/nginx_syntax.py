@@ -7,7 +7,7 @@ in `/odata/$metadata`, so only names like those of nginx's variables count.
 import re
 from collections.abc import Callable, Mapping, Sequence
 
-from gslb.common.patterns import compile_pattern, count_groups
+from gslb.common.patterns import PATTERN_TOKEN, compile_pattern, count_groups
 from gslb.config.files.source import Source, all_route_lists
 from gslb.config.files.yaml_reader import Document
 from gslb.config.requests.paths import Paths, common_path
@@ -49,6 +49,9 @@ _FOR_GROUPS = (
 )
 _find_reference = re.compile(r"\\[1-9]").search
 _has_start_anchor = re.compile(r"(?:\(\?i\))?\^").match
+# In a plain path: what RFC 3986 §3.3 excludes from paths, and the endings of a regex.
+_find_regex_syntax = re.compile(r"[\\^|\[\]{}]|\.[*+]\)|\.\+$|\$$").search
+_find_dot_names = re.compile(r"/\.\*(?!\*)").search
 
 _is_off = re.compile(r"off|none|no|false|disabled", re.IGNORECASE).fullmatch
 _is_other_target = re.compile(
@@ -98,12 +101,8 @@ def _check_route(document: Document, path: KeyPath, route: RouteSection) -> None
     if "_" in route.match.hosts:
         message = "_ is nginx's name for the default server, but matches no request here"
         document.tolerate((*path, "match", "host"), message, "leave `host` out to match all hosts")
-    if route.is_restricted and (missed := _missed_path(route.match.path_patterns)):
-        message = f"unlike in nginx, a regex must match the whole path, so this guard doesn't cover {missed}"
-        remedy = (
-            "write .* for the rest of the path, as in ^/admin.* or .*\\.php, or $ where it ends"
-        )
-        document.tolerate((*path, "match", "path"), message, remedy)
+    if route.is_restricted:
+        _check_guarded_paths(document, (*path, "match", "path"), route)
 
     # `$5` may be a price, unless there is a group to which it could refer.
     paths = route.match.path_patterns
@@ -128,21 +127,58 @@ def _check_route(document: Document, path: KeyPath, route: RouteSection) -> None
         _check_fields(document, (*path, "respond", "headers"), fields, groups=groups)
 
 
+def _check_guarded_paths(document: Document, path: KeyPath, route: RouteSection) -> None:
+    """Report the paths with which a guard covers less than it seems to."""
+    if missed := _missed_path(route.match.path_patterns):
+        message = f"unlike in nginx, a regex must match the whole path, so this guard doesn't cover {missed}"
+        remedy = (
+            "write .* for the rest of the path, as in ^/admin.* or .*\\.php, or $ where it ends"
+        )
+        document.tolerate(path, message, remedy)
+
+    written = document.at(*path)  # in the model, percent-encoded characters are decoded
+    for index, text in enumerate(written if isinstance(written, list) else [written]):
+        if not isinstance(text, str):
+            continue
+        if found := _find_regex_syntax(text):
+            effect = f"takes {found[0]} literally"
+            literal = found[0][-1]
+        elif _find_dot_names(text) and not route.refuses_all:  # a 4xx for /.* hides dotfiles
+            effect = "covers only names that begin with a dot"
+            literal = "."
+        else:
+            continue
+        document.tolerate(
+            (*path, index) if isinstance(written, list) else path,
+            f"{text} is a plain path and no regex, so this guard {effect}",
+            f"write a path such as /admin/*, or {{regex: '{text}'}}; a literal {literal} is "
+            f"%{ord(literal):02X}",
+        )
+
+
 def _missed_path(paths: Sequence[str | Regex]) -> str | None:
     r"""Return a path that only nginx would match, by a regex that was written for a search.
 
     Such a regex matches no whole path, as `\.php$`, or is anchored only at its start, as `^/admin`.
+    Or it only lists paths, as `/\.git`, and leaves open what plain paths would cover below them.
     """
     sets = [Paths.matching(o.text) if isinstance(o, Regex) else Paths.written(o) for o in paths]
     for pattern in (one.text for one in paths if isinstance(one, Regex)):
         if (whole := common_path([Paths.matching(pattern)])) is None:
             path = common_path([Paths.matching(f".*(?:{pattern}).*")])
+            find = compile_pattern(pattern).search
+        elif _has_start_anchor(pattern) or not _has_repetition(pattern):
+            path, find = f"{whole.rstrip('/')}/x", compile_pattern(pattern).match
         else:
-            path = f"{whole.rstrip('/')}/x" if _has_start_anchor(pattern) else None
-        is_found = path and compile_pattern(pattern).search(path.encode())
+            continue
+        is_found = path and find(path.encode())
         if path and is_found and not any(one.includes(Paths.written(path)) for one in sets):
             return path
     return None
+
+
+def _has_repetition(pattern: str) -> bool:
+    return any(token["repeat"] and token[0][0] != "?" for token in PATTERN_TOKEN.finditer(pattern))
 
 
 def _check_headers(document: Document, path: KeyPath, part: RouteSettings, *, groups: int) -> None:

@@ -109,3 +109,11 @@ def test_services_with_the_same_note_share_it():
 )
 def test_a_way_around_a_deny_list_is_only_a_note(texts, expected):
     assert noted(texts) == [expected]
+
+
+def test_a_refusal_for_the_dotfiles_of_a_folder_is_noted_because_it_looks_like_a_regex():
+    [note] = noted(files(site(responding(path="/admin/.*"))))
+    assert note.endswith("Write /admin/.** if it should, or /admin/* for the whole folder")
+    for path in "/admin/.**", ADMIN, "/.*", "/**/.*":
+        assert not noted(files(site(responding(path=path))))
+    assert outcome(site(responding(path="/admin/.**")), "/admin/.git/config")[-1]

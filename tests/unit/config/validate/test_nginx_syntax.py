@@ -181,6 +181,11 @@ def test_a_format_that_is_only_a_name(tmp_path):
         ("^/admin(/|$)", "/admin/x"),
         (r"\.php$", "/x.php"),
         (r"/\.", "/.x"),
+        (r"/\.git", "/.git/x"),
+        (r"/\.(git|svn)/", "/.git/x"),
+        ("/admin", "/admin/x"),
+        ("(?i)/admin/?", "/admin/x"),
+        ("/[Aa]pp", "/app/x"),
     ],
 )
 def test_a_guard_whose_regex_expects_to_match_a_part_of_the_path(guard, pattern, missed):
@@ -200,7 +205,46 @@ def test_a_guard_whose_regex_expects_to_match_a_part_of_the_path(guard, pattern,
         r"match: {path: {regex: '.*\.php'}}, respond: {status: 403}",
         r"match: {path: {regex: '.*/\.\./.*'}}, respond: {status: 403}",
         "match: {path: {regex: '^/api'}}, pool: web",
+        "match: {path: {regex: '/(a|b)'}}, pool: web",
+        "match: {path: {regex: '/(a|b)$'}}, respond: {status: 403}",
+        "match: {path: {regex: '/[a-z]$'}}, respond: {status: 403}",
+        "match: {path: {regex: '/users/[0-9]+'}}, respond: {status: 403}",
     ],
 )
 def test_a_regex_that_leaves_no_guarded_path_open_by_mistake_is_accepted(tmp_path, route):
     assert not loaded(tmp_path, with_route(route)).tolerated
+
+
+@pytest.mark.parametrize("guard", [to() | OFFICE, responding(404)], ids=["allow", "404"])
+@pytest.mark.parametrize(
+    "path",
+    [r"/\.git", r"/.*\.php", "/(a|b)", "/v[0-9]+/admin", "/admin(/.*)", "/admin/.+", "/admin$"],
+)
+def test_a_guard_whose_plain_path_is_a_regex(guard, path):
+    texts = files(site(guard | {"match": {"path": ["/other", path]}}))
+    [error] = errors_of(texts)
+    assert config_of(texts).tolerated == (error,)
+    assert error.path.endswith("match.path[1]")
+    assert f"{{regex: '{path}'}}" in error.remedy
+
+
+@pytest.mark.parametrize("path", ["/admin/.*", "/.*", "/api/.*/admin"])
+def test_a_guard_that_admits_some_clients_only_to_names_with_a_dot(path):
+    [error] = errors_of(files(site(to(path=path) | OFFICE)))
+    assert "begin with a dot" in error.message
+    for meant in {"regex": f"{path}$"}, path.replace(".", "%2E"):
+        errors = errors_of(files(site(to(path=meant) | OFFICE)))
+        assert [one for one in errors if ".match.path" in one.path] == []
+
+
+@pytest.mark.parametrize(
+    "route",
+    [
+        responding(path=["/.*", "/**/.*", "/uploads/.*"]),
+        to(path="/admin.*") | OFFICE,
+        to(path=["/odata/$metadata", "/c++", "/Users(1)", "/pages/%5Bid%5D.js"]) | OFFICE,
+        to("other", path="/(a|b)"),
+    ],
+)
+def test_a_plain_path_may_have_dots_and_the_other_characters_of_urls(route):
+    assert errors_of(files(site(route))) == []
