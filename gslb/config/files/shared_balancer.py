@@ -11,11 +11,17 @@ from typing import Any
 from gslb.config.files.yaml_reader import Document
 from gslb.config.schema.region import BalancerSection
 from gslb.config.schema.short_forms import expand
-from gslb.config.yaml_tree import YamlMapping, YamlSequence, copied_from
+from gslb.config.yaml_tree import ForeignLine, YamlMapping, YamlSequence, copied_from
 from gslb.model import NetworkSet
 from gslb.model.types import network
 
 ACCESS_KEYS = "allow", "deny"
+
+
+class _NetworksOfBoth(YamlSequence):
+    """An `allow` or a `deny` that both gslb.yaml and the region's file have."""
+
+    __slots__ = ()
 
 
 def has_own_nodes(region: Mapping[str, Any]) -> bool:
@@ -26,6 +32,13 @@ def has_own_nodes(region: Mapping[str, Any]) -> bool:
 def has_servers(pool: object) -> bool:
     """Return whether a pool in gslb.yaml is complete, so that every region has it."""
     return isinstance(pool, Mapping) and ("servers" in pool or "discover" in pool)
+
+
+def has_shared_allow(region: Document) -> bool:
+    """Return whether a completed region has got an `allow` from gslb.yaml."""
+    value = region.at("balancer", "allow")
+    is_foreign = isinstance(region.line("balancer", "allow"), ForeignLine)
+    return isinstance(value, _NetworksOfBoth) or (isinstance(value, list) and is_foreign)
 
 
 def add_shared_balancer(main: Document, region: Document) -> None:
@@ -83,7 +96,7 @@ def _add_up(region: Document, shared: YamlMapping, own: YamlMapping, key: str) -
             "add these networks to that list, or write `allow` only in the regions' files",
         )
         return
-    own[key] = YamlSequence()
+    own[key] = _NetworksOfBoth()
     own[key] += map(str, both.networks())
     own[key].lines = [own.lines[key]] * len(own[key])
 
@@ -103,6 +116,8 @@ def _merge(region: Document, shared: YamlMapping, own: YamlMapping, path: tuple[
         # A forgotten value must not switch a shared setting off. An explicit `null` does.
         if key not in own or region.has_no_value(own, key):
             own.put(key, value, shared.lines[shared_key])
+        elif path[:-1] == ("pools",) and key == "limits":
+            own[key] = _limits_of_both(value, own[key])
         elif isinstance(value, YamlMapping) and isinstance(own[key], YamlMapping):
             kinds = _kind((*path, key), value), _kind((*path, key), own[key])
             if not all(kinds) or kinds[0] == kinds[1]:
@@ -111,6 +126,18 @@ def _merge(region: Document, shared: YamlMapping, own: YamlMapping, path: tuple[
                 for name in value.keys() - {"apply", "exempt"}:
                     value.remove_at(name)
                 _merge(region, value, own[key], (*path, key))
+
+
+def _limits_of_both(shared: object, own: object) -> object:
+    """Return the shared limits of a pool, and then those of the region. Only `[]` leaves them out."""
+    if not (isinstance(shared, YamlSequence) and isinstance(own, YamlSequence) and own):
+        return own
+    names = {name for name in shared if isinstance(name, str)}  # the schema reports other values
+    for name, line in zip(own, own.lines, strict=True):
+        if not (isinstance(name, str) and name in names):
+            shared.append(name)  # this is the region's own copy
+            shared.lines.append(line)
+    return shared
 
 
 def _kind(path: tuple[str, ...], mapping: YamlMapping) -> object:

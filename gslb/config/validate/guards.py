@@ -11,6 +11,7 @@ from pathlib import PurePath
 from typing import Literal, NamedTuple
 
 from gslb.common.text import some_names
+from gslb.config.files.shared_balancer import has_shared_allow
 from gslb.config.files.source import Source, all_route_lists
 from gslb.config.files.yaml_reader import Document
 from gslb.config.requests.limits import lies_within, lost_by_reordering
@@ -71,11 +72,7 @@ def check_guards(
             document.tolerate(path, message, remedy, remedy_version=version)
 
     _check_client_routes(tables, places)
-    for region, kinds_by_service in services_at_other_balancers(config, tables).items():
-        if exposed := {
-            name: kinds for name, kinds in kinds_by_service.items() if kinds != {"deny"}
-        }:
-            _report_other_balancer(places.documents[region], config.regions[region], exposed)
+    _check_other_balancers(config, tables, places)
 
 
 class _Place(NamedTuple):
@@ -256,6 +253,26 @@ def _check_client_routes(tables: Mapping[str, RouteTable], places: _Places) -> N
 # Other balancers
 
 
+def _check_other_balancers(
+    config: Config, tables: Mapping[str, RouteTable], places: _Places
+) -> None:
+    found = services_at_other_balancers(config, tables)
+    shares_allow = any(has_shared_allow(places.documents[region]) for region in tables)
+    for name, region in config.regions.items():
+        exposed = {one: kinds for one, kinds in found.get(name, {}).items() if kinds != {"deny"}}
+        if exposed:
+            _report_other_balancer(places.documents[name], region, exposed)
+        # A service that also has a balancer of gslb gets that `allow` there, and so is exposed.
+        if shares_allow and name not in tables:
+            accounted_for = {*exposed, *region.guarded_services}
+            if others := [
+                one
+                for one, service in config.services.items()
+                if name in service.regions and one not in accounted_for
+            ]:
+                _report_shared_allow(places.documents[name], region, others)
+
+
 def services_at_other_balancers(
     config: Config, tables: Mapping[str, RouteTable]
 ) -> dict[str, dict[str, set[Protection]]]:
@@ -293,5 +310,17 @@ def _report_other_balancer(
         f"the {' and the '.join(rules)} of {some_names(list(services))} don't apply here, because "
         "the balancer isn't gslb's",
         f"give that balancer the same {'rules' if 'remove' in kinds else 'guards'}, and then add `{line}` to this file",
+        remedy_version="0.5.0",
+    )
+
+
+def _report_shared_allow(document: Document, region: RegionFile, services: Sequence[str]) -> None:
+    line = f"guarded_services: {json.dumps([*region.guarded_services, *services])}"
+    document.tolerate(
+        ("region",),
+        f"the `allow` in gslb.yaml doesn't apply to {some_names(services)} here, because the "
+        "balancer isn't gslb's",
+        f"give that balancer the same rule, and then add `{line}` to this file; if it is meant to be "
+        "open, move `allow` to the files of the other regions",
         remedy_version="0.5.0",
     )

@@ -26,6 +26,7 @@ def check_shared_balancer(
             whole mappings don't count.
         regions: The regions' files, with the shared values.
     """
+    has_regions = bool(regions)
     regions = [region for region in regions if has_own_nodes(region.tree)]
     section = shared.tree["balancer"]
     if not isinstance(section, Mapping):
@@ -34,6 +35,10 @@ def check_shared_balancer(
     if "routes" in section:
         remedy = "write them in the `http` of each service: see docs/howto/site-routes.md"
         shared.add_at(("balancer", "routes"), "regions can't share routes here", remedy)
+    if "allow" in section and has_regions and not regions:
+        message = "this refuses nobody, because no region has a balancer of gslb"
+        remedy = "give the regions' own balancers this rule, and remove it here"
+        shared.add_at(("balancer", "allow"), message, remedy)
 
     def is_own_error(error: ErrorDetails) -> bool:
         path = error["loc"]

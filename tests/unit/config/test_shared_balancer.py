@@ -124,6 +124,67 @@ def test_a_client_must_pass_the_access_rules_of_both_files(tmp_path):
     }
 
 
+@pytest.mark.parametrize(
+    ("own", "result"),
+    [
+        ("", ("a",)),
+        ("limits: [b]", ("a", "b")),
+        ("limits: [b, a]", ("a", "b")),
+        ("limits: []", ()),
+    ],
+)
+def test_a_pool_has_the_limits_of_both_files(tmp_path, own, result):
+    shared = "pools: {web: {limits: [a]}}\n  limits: {a: {rate: 1/s}, b: {concurrency: 9}}"
+    assert balancers(tmp_path, files(shared, pool=own))["west"].pools["web"].limits == result
+
+
+def test_shared_limits_reach_no_other_pool_through_a_yaml_alias(tmp_path):
+    content = files("pools: {web: {limits: [a]}}\n  limits: {a: {rate: 1/s}, b: {concurrency: 9}}")
+    pools = f"limits: &own [b]}}, api: {{{SERVERS}, limits: *own"
+    content["west.yaml"] = region("west", "routes: [{match: {}, pool: web}]", pools)
+    found = balancers(tmp_path, content)["west"].pools
+    assert (found["web"].limits, found["api"].limits) == (("a", "b"), ("b",))
+
+
+def test_an_unknown_limit_of_a_pool_is_reported_in_the_file_that_names_it(tmp_path):
+    found = errors(tmp_path, files("pools: {web: {limits: [a]}}", pool="limits: [b]"))
+    assert [one.partition(": ")[0] for one in found] == ["gslb.yaml:5", "west.yaml:6"]
+
+
+OTHER = f"{PLACE.format('other')}targets: [192.0.2.3]\ncheck: {{type: tcp}}\n"
+SERVICE = """\
+zones: {example.com: {nameservers: {ns1: [192.0.2.53]}}}
+edge: {frontdoor: {listen: []}}
+services: {www.example.com: {regions: [other]}}"""
+
+
+@pytest.mark.parametrize("own", ["", "allow: [10.1.0.0/16]"])
+def test_another_balancer_must_be_said_to_have_the_shared_allow(tmp_path, own):
+    content = {
+        "gslb.yaml": f"{MAIN}  allow: [10.0.0.0/8]\n{SERVICE}\n",
+        "west.yaml": region("west", own),
+        "other.yaml": OTHER,
+    }
+    [error] = errors(tmp_path, content)
+    assert error.startswith("other.yaml:1: region: the `allow` in gslb.yaml doesn't apply to www.")
+    assert '`guarded_services: ["www.example.com"]`' in error
+    assert balancers(
+        tmp_path, content | {"other.yaml": OTHER + "guarded_services: [www.example.com]"}
+    )
+
+    in_region = {
+        "gslb.yaml": f"{MAIN}{SERVICE}\n",
+        "west.yaml": region("west", "allow: [10.0.0.1]"),
+    }
+    assert balancers(tmp_path, content | in_region)
+
+
+def test_a_shared_allow_needs_a_region_that_applies_it(tmp_path):
+    content = {"gslb.yaml": f"{MAIN}  allow: [10.0.0.0/8]\n{SERVICE}\n", "other.yaml": OTHER}
+    [error] = errors(tmp_path, content)
+    assert error.startswith("gslb.yaml:5: balancer.allow: this refuses nobody")
+
+
 def test_only_regions_with_nodes_get_the_settings_and_only_for_their_pools(tmp_path):
     content = files("pools: {web: {sticky: {}}, all: {discover: {kubernetes: a/b}}}")
     content["west.yaml"] = region("west", "routes: [{match: {}, pool: web}]")
