@@ -34,9 +34,8 @@ class DomainConflicts(Component):
         self._problems = None
         for name in names:
             self._services.pop(name, None)
-            domain = store.domains.get(name)
-            if domain and store.admission.conflict(name, domain.service):
-                self._services[name] = domain.service
+            if store.has_conflict(name):
+                self._services[name] = store.domains[name].service
 
     def _describe(self) -> Iterator[Problem]:
         by_service: dict[str, list[str]] = {}

@@ -142,10 +142,8 @@ class HttpChallenges(Component):
         return list(islice(filter(self._serves, chain(self._own, *of_edges)), ANSWERED_MAX))
 
     def _serves(self, challenge: HttpChallenge) -> bool:
-        domain = self._store.domains.get(challenge.name)
+        domain = self._store.served(challenge.name)
         if domain is None or domain.service != challenge.service:
-            return False
-        if self._store.admission.conflict(domain.name, domain.service) is not None:
             return False
         regions = self._plans.plan.services[domain.service].region_names
         return self._context.role == "edge" or self._context.region in regions

@@ -67,7 +67,7 @@ class DomainFeed(Component):
         self._config = self._plans.config
         self._follow(plan)
         before = self._conflicting
-        self._conflicting = set(filter(self._has_conflict, self._store.domains))
+        self._conflicting = set(filter(self._store.has_conflict, self._store.domains))
         if self._serial is not None and (changed := before ^ self._conflicting):
             # This must precede the Plan, and so can't wait for the certificates.
             self._publish([PackedDomains.of(self._row(name, None) for name in changed)])
@@ -128,7 +128,8 @@ class DomainFeed(Component):
         self._send_soon(unread)
 
         self._conflicting.difference_update(names)
-        self._conflicting.update(filter(self._has_conflict, names))
+        if self._config is not None:  # otherwise `configure` will compare all domains
+            self._conflicting.update(filter(self._store.has_conflict, names))
         # Meanwhile, the workers keep the certificate that they have.
         ready = (name for name in names if is_first or name not in unread)
         return PackedDomains.of(self._row(name, held.get(name)) for name in ready)
@@ -136,12 +137,6 @@ class DomainFeed(Component):
     def _has_certificate(self, name: str) -> bool:
         domain = self._store.domains.get(name)
         return self._needs_certificates and domain is not None and domain.certificate is not None
-
-    def _has_conflict(self, name: str) -> bool:
-        domain = self._store.domains.get(name)
-        if domain is None or self._config is None:
-            return False
-        return self._store.admission.conflict(name, domain.service) is not None
 
     def _row(self, name: str, held: HeldCertificate | None) -> DomainRow:
         domain = self._store.domains.get(name)

@@ -173,13 +173,6 @@ class DomainIssuer(Component):
                 if domain is not None and self._is_acting:
                     self._agenda.put_new(name, time.monotonic())
 
-    def _served(self, name: str) -> Domain | None:
-        """Return a domain, unless it was removed, or conflicts with the configuration."""
-        domain = self._store.domains.get(name)
-        if domain is None or self._store.admission.conflict(name, domain.service):
-            return None
-        return domain
-
     # The loop
 
     async def run(self) -> None:
@@ -201,7 +194,7 @@ class DomainIssuer(Component):
         unix_s = self._context.unix_s()
         self._unswept = self._unswept or list(self._store.domains)
         for name in self._unswept[-SWEPT_PER_TICK:]:
-            if domain := self._served(name):
+            if domain := self._store.served(name):
                 progress = self._store.progress(name)
                 is_unreached = self._orders.is_unreached(domain.service)
                 self._next_census.add(domain, progress, unix_s, is_unreached=is_unreached)
@@ -271,7 +264,7 @@ class DomainIssuer(Component):
             for name in islice(self._agenda.take(lane, now), room):
                 if name in self._jobs:
                     self._agenda.put(name, lane, now + TICK_S)
-                elif domain := self._served(name):
+                elif domain := self._store.served(name):
                     self._start(domain, lane, self._visit(domain))
 
     async def _check(self, domain: Domain) -> DomainVerdict | None:
@@ -348,7 +341,7 @@ class DomainIssuer(Component):
                 if not self._has_room(rank):
                     return
                 domain = queue.pop(name)
-                if name not in self._jobs and self._served(name) == domain:
+                if name not in self._jobs and self._store.served(name) == domain:
                     room -= 1
                     if rank is not OrderRank.RENEWAL:
                         self._uncharged.add(name)
@@ -384,7 +377,7 @@ class DomainIssuer(Component):
         digest = digest_of(domain.name)
         return (
             self._is_acting
-            and self._served(domain.name) == domain
+            and self._store.served(domain.name) == domain
             and not self._store.awaits_certificate(domain.name)
             and not self._is_paused(now)
             and schedule.remaining_pause_s(attempt, self._context.unix_s()) <= 0

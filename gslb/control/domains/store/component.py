@@ -52,7 +52,7 @@ class DomainStore(Component):
     """
 
     def __init__(
-        self, context: NodeContext, plans: Plans, members: Members, *, is_new_start: bool = True
+        self, context: NodeContext, plans: Plans, members: Members, *, is_new_start: bool
     ) -> None:
         self._context = context
         self._plans = plans
@@ -169,6 +169,15 @@ class DomainStore(Component):
     def domains(self) -> Mapping[str, Domain]:
         """All domains by name, including those that conflict with the configuration."""
         return self._storage.table.domains
+
+    def served(self, name: str) -> Domain | None:
+        """Return a domain if it is stored, and doesn't conflict with the configuration."""
+        domain = self.domains.get(name)
+        return None if domain is None or self.admission.conflict(name, domain.service) else domain
+
+    def has_conflict(self, name: str) -> bool:
+        """Return whether a domain is stored, but not served."""
+        return name in self.domains and self.served(name) is None
 
     def is_current(self, now: float) -> bool:
         """Return whether this node has all changes and certificates of the nodes that it hears."""

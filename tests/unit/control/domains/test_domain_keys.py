@@ -81,7 +81,8 @@ async def test_a_single_node_keeps_its_domains_without_redis(new_node, authority
         node = new_node("edge-1")
         if not is_restart:
             (node.context.directory.path / FILE).touch()  # as if a service had taken domains
-        store = DomainStore(node.context, node.plans, Members("edge-1", has_store=False))
+        members = Members("edge-1", has_store=False)
+        store = DomainStore(node.context, node.plans, members, is_new_start=True)
         await store.prepare()
         if not is_restart:
             await store.add(SHOP, "app")

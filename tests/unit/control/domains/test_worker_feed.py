@@ -40,7 +40,8 @@ class FedEdge:
 
     def __init__(self, node):
         self.plans, self.publisher = node.plans, node.publisher
-        self.store = DomainStore(node.context, node.plans, Members("edge-1", has_store=False))
+        members = Members("edge-1", has_store=False)
+        self.store = DomainStore(node.context, node.plans, members, is_new_start=True)
         self.feed = DomainFeed(node.plans, node.publisher, self.store)
 
     async def start(self):
