@@ -61,7 +61,7 @@ class OverrideApi(Component):
             override from this node wouldn't reach them.
         server_tables: Fetches the tables of a region's nodes, which may take some seconds.
         failing: Returns what the regions report about their requests: see `WhatIf.failing`.
-        evidence: Knows more about these requests. Without it, `failing` alone decides, at once.
+        evidence: Knows more about these requests.
     """
 
     def __init__(  # noqa: PLR0913 - each is a source of evidence
@@ -77,7 +77,7 @@ class OverrideApi(Component):
         remote_servers: Callable[[], Sequence[str] | None],
         server_tables: Callable[[str], Awaitable[Mapping[str, ServerRows]]],
         failing: Callable[..., FailingServices],
-        evidence: RequestEvidence | None = None,
+        evidence: RequestEvidence,
     ) -> None:
         self._context = context
         self._plans = plans
@@ -143,7 +143,7 @@ class OverrideApi(Component):
         region = OverrideTarget.parse(body.target).region
         is_exempt = body.break_glass or body.lease or body.is_removal or failing.get(region)
         others = {name for name in failing if not matches(region, name)}
-        if self._evidence is None or is_exempt or not others:
+        if is_exempt or not others:
             return
         request, servers = self._validate(body), self._outlook({})
         if self._violation(request, servers, self._leaders()):
@@ -154,7 +154,7 @@ class OverrideApi(Component):
 
     async def _earlier_failures(self, request: OverrideRequest) -> list[Effect]:
         """For an undrain or the like, warn of what was failing when the target was taken out."""
-        if self._evidence is None or not request.is_removal or request.lease:
+        if not request.is_removal or request.lease:
             return []
         problems = await self._evidence.hidden_problems(request.target)
         return [*earlier_failure_effects(problems, self._context.unix_s())]
@@ -246,7 +246,5 @@ class OverrideApi(Component):
 
     def _risks(self, request: OverrideRequest, servers: ServerOutlook) -> RegionRisks:
         before, after = servers.predict(self._facts(), self._control.after(request).active)
-        failing = self._failing()
-        if self._evidence is not None:
-            failing = self._evidence.with_shared_pools(failing, servers)
+        failing = self._evidence.with_shared_pools(self._failing(), servers)
         return SafetyCheck(before, after.overrides, (), {}, failing, after.evidence).risks()

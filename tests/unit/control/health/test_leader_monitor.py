@@ -17,7 +17,9 @@ from gslb.control.health.service_monitor import ServiceMonitor
 from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.overrides.api import OverrideApi
 from gslb.control.overrides.component import OverrideControl
+from gslb.control.overrides.request_evidence import RequestEvidence
 from gslb.control.overrides.resolution import Facts
+from gslb.control.overrides.what_if import WhatIf
 from gslb.control.status.explain import ExplainInput, explain
 from gslb.edge.dns.responder import Responder
 from gslb.edge.frontdoor.redirects import Redirects
@@ -48,6 +50,7 @@ class Edge:
         self.checks = ServiceMonitor(context, plans, regions, members)
         self.leaders = LeaderMonitor(context, plans, regions, self.checks)
         control = OverrideControl(context, plans, self.publisher, members, lambda: None, dict)
+        what_if = WhatIf(plans, self.publisher, control, regions, self.leaders, dict, claims=None)
         self.overrides = OverrideApi(
             context,
             plans,
@@ -59,6 +62,7 @@ class Edge:
             remote_servers=list,
             server_tables=None,
             failing=lambda **_: {},
+            evidence=RequestEvidence(what_if, hidden_problems=None),
         )
         for part in (regions, self.checks, self.leaders):
             part.configure(self.plan)

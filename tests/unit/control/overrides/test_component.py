@@ -6,11 +6,14 @@ from dataclasses import replace
 import pytest
 
 from gslb.common.json_documents import to_json
+from gslb.control.health.region_monitor import RegionMonitor
 from gslb.control.health.servers.monitor import ServerMonitor
 from gslb.control.health.serving_monitor import ServingMonitor
 from gslb.control.overrides.api import OverrideApi
 from gslb.control.overrides.component import OverrideControl
+from gslb.control.overrides.request_evidence import RequestEvidence
 from gslb.control.overrides.resolution import Facts
+from gslb.control.overrides.what_if import WhatIf
 from gslb.errors import ChangeRefused
 from gslb.health.overrides.override_map import OVERRIDES_MAX
 from gslb.model import RegionStatus, State, Status
@@ -39,6 +42,8 @@ class Node:
         self.overrides = OverrideControl(
             context, self.plans, publisher, self.members, self._apply, lambda: self.failing
         )
+        regions = RegionMonitor(context, self.plans, publisher, self.members, lambda: None)
+        what_if = WhatIf(self.plans, publisher, self.overrides, regions, None, dict, claims=None)
         self.api = OverrideApi(
             context,
             self.plans,
@@ -50,6 +55,7 @@ class Node:
             remote_servers=lambda: self.remote_servers,
             server_tables=None,
             failing=lambda **_: {},
+            evidence=RequestEvidence(what_if, hidden_problems=None),
         )
 
     def _apply(self):
