@@ -10,6 +10,7 @@ from pydantic import AfterValidator, Field, Strict, model_validator
 from gslb.model.alerts import RECEIVERS_MAX, AlertLevel, AlertRule, KnownRuleName, RuleName
 from gslb.model.builtin_limits import BuiltinLimit
 from gslb.model.keys import CommandLine, Hint, Section, doc, fields_of, refusal
+from gslb.model.problems import Aspect
 from gslb.model.types import (
     PORT_MAX,
     ExactSecret,
@@ -204,6 +205,7 @@ class RuleTraits:
 
     Attributes:
         in_down_region: It is a symptom if its region is down. A "reason" is also given as the cause.
+        reason_aspect: Only its problems with this `Subject.aspect` are such a "reason".
         elsewhere: It is also a symptom outside that region, if it began at about the same time: its
             subject is at the "same_site", or waits for the "failover". See symptoms.py.
         is_timeout: It is a symptom of `host_overloaded` if only overloaded nodes see it.
@@ -222,6 +224,7 @@ class RuleTraits:
     """
 
     in_down_region: Literal["symptom", "reason"] | None = None
+    reason_aspect: Aspect | None = None
     elsewhere: Literal["same_site", "failover"] | None = None
     is_timeout: bool = False
     symptom: RuleName | None = None
@@ -294,7 +297,7 @@ class RulesSection(Section):
     health_uncertain: AlertRule = _row(
         AlertRule(for_s=30.0),
         "observers disagree about a region, or none has a fresh view of it",
-        RuleTraits(elsewhere="failover", is_timeout=True),
+        RuleTraits(reason_aspect=Aspect.NAT, elsewhere="failover", is_timeout=True),
     )
     override_stale: AlertRule = _row(
         AlertRule(for_s=60.0),

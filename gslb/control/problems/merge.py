@@ -18,6 +18,7 @@ from gslb.model.alerts import AlertLevel, RuleName
 from gslb.model.identifiers import is_region_node
 from gslb.model.keys import doc
 from gslb.model.problems import ProblemState, Subject, format_text
+lazy from gslb.config.schema.alerts import traits_of
 
 OLDEST_S = 30 * 86_400.0
 LEVELS = ("page", "ticket")
@@ -79,6 +80,13 @@ class ClusterProblem:
     @property
     def key(self) -> Key:
         return self.rule, self.component
+
+    @property
+    def is_reason(self) -> bool:
+        """Whether it says why its region is down, if that is."""
+        traits, aspect = traits_of(self.rule), self.subject.aspect
+        has_reason_aspect = aspect is not None and aspect == traits.reason_aspect
+        return traits.in_down_region == "reason" or has_reason_aspect
 
 
 @dataclass(frozen=True, slots=True)

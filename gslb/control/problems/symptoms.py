@@ -35,12 +35,6 @@ def _follows_loss(symptom: ClusterProblem, loss: ClusterProblem, unix_s: float) 
     return symptom.state is ProblemState.RECOVERED or unix_s - loss.since_unix_s <= FAILOVER_MAX_S
 
 
-def _is_reason(problem: ClusterProblem) -> bool:
-    """Return whether a problem says why its region is down, if that is."""
-    is_behind_nat = problem.subject.aspect == Aspect.NAT
-    return is_behind_nat or traits_of(problem.rule).in_down_region == "reason"
-
-
 def _causes_by_symptom(
     problems: Collection[ClusterProblem],
 ) -> dict[tuple[str | None, str], list[Key]]:
@@ -87,7 +81,7 @@ def link_symptoms(
         if symptom.rule == "region_down":  # never a symptom, and there may be hundreds
             return
         region, traits = symptom.subject.region, traits_of(symptom.rule)
-        if (traits.in_down_region or _is_reason(symptom)) and region and region in regions:
+        if (traits.in_down_region or symptom.is_reason) and region and region in regions:
             yield "region_down", region
         if traits.measures_requests:
             yield "pool_overloaded", symptom.component
@@ -124,7 +118,7 @@ def link_symptoms(
 def _describe_symptoms(loss: ClusterProblem, symptoms: Sequence[ClusterProblem]) -> Iterator[str]:
     """Say why a region is down, and name what an operator wouldn't expect to be gone with it."""
     inside = [one for one in symptoms if one.subject.region == loss.subject.region]
-    yield from [one.text for one in inside if _is_reason(one)][:1]
+    yield from [one.text for one in inside if one.is_reason][:1]
     outside = [one for one in symptoms if one.subject.region != loss.subject.region]
     if lost := {one.component for one in outside if traits_of(one.rule).elsewhere == "same_site"}:
         yield f"lost at the same time: {some_names(lost)}"
