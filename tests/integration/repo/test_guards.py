@@ -215,9 +215,16 @@ GUARDS = [
     Guard(
         11,
         "gslb/steering/geo/locate.py",
-        "return value, max(length, scope_outside(address))",
-        "return value, length",
-        "tests/unit/steering/geo/test_locate.py",
+        "table.views[class_id]), max(length, scope)",
+        "table.views[class_id]), length",
+        "tests/unit/steering/geo/test_locate.py -k covers_no",
+    ),
+    Guard(
+        11,
+        "gslb/steering/geo/prefixes.py",
+        "intervals if family == 4 else _mark_embedded_ranges(intervals)",
+        "intervals",
+        "tests/unit/steering/geo/test_locate.py -k scopes_of_the_table",
     ),
     Guard(
         12,

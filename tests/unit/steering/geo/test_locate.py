@@ -147,6 +147,14 @@ def test_a_scope_covers_no_ipv4_in_ipv6_although_the_network_of_the_database_doe
     assert Locator(Database(path), {"near": SERVICES["near"]}).locate(number("2003::"), 6)[1] == 16
 
 
+def test_a_scope_covers_no_named_network_although_the_network_of_the_database_does(
+    path: Path,
+) -> None:
+    """The database has 81.2.0.0/16, but the clients in 81.2.69.128/25 get internal addresses."""
+    assert Database(path).lookup(number("81.2.69.1"), 4)[1] == 16
+    assert Locator(Database(path), SERVICES).find("internal", number("81.2.69.1"), 4, 32)[2] == 25
+
+
 def test_location_independent_chain_has_one_class_and_scope_0(path: Path) -> None:
     locator = Locator(Database(path), SERVICES)
     locator.install({chain_key(SERVICES["fixed"]): table(path, "fixed")})
