@@ -19,8 +19,9 @@ node would soon allow the whole 30 s. So a limit rises only by a rate that has l
 as the limit has allowed, which is one pass through the server's queue.
 
 A check may also time out because it, or the database, is a little slow. Long polls would then fill the
-limit although they are in no queue. So a server with a limit also gets long checks, and when one passes,
-the requests then in flight no longer count against the allowance.
+limit although they are in no queue. So a server that uses half of its allowance also gets long checks,
+and when one passes, the requests then in flight no longer count against it. Other servers get none,
+because each check occupies a worker, and would make a small server slower still.
 
 Clients that wait for less than BACKLOG_S still give up. load_shedding.py ends that kind of overload.
 """
@@ -58,15 +59,21 @@ class TemporaryLimiter:
         limit: None while the server has none.
     """
 
-    __slots__ = ("_allowance", "_has_passed_late", "_samples", "_until", "_usual", "limit")
+    __slots__ = ("_allowance", "_has_passed_late", "_held", "_samples", "_until", "_usual", "limit")
 
     def __init__(self) -> None:
         self.limit: TemporaryLimit | None = None
         self._usual: TemporaryLimit | None = None  # its requests in flight at its last passed check
         self._allowance = 0  # how many more it may have
+        self._held = 0  # its requests in flight at its last check
         self._until = -math.inf
         self._has_passed_late = False
         self._samples: list[_Sample] = []  # of the last RECENT_S, or the last two
+
+    @property
+    def is_half_used(self) -> bool:
+        """Whether it has a limit, and used at least half of its allowance at its last check."""
+        return self.limit is not None and self.limit.requests - self._held <= self._allowance / 2
 
     def record_late_pass(self) -> None:
         """Note that a check with a longer timeout has passed. It counts with the next regular one."""
@@ -85,9 +92,10 @@ class TemporaryLimiter:
             has_timed_out: Whether it has timed out.
         """
         self._count(now, answers)
+        self._held = held
         # A server that passes while it holds much of its allowance has no queue: it keeps these
         # requests on purpose, like long polls. So let it have more.
-        if has_passed and self.limit and self.limit.requests - held <= self._allowance / 2:
+        if has_passed and self.is_half_used:
             self._allowance *= 2
         if has_passed or self._has_passed_late:
             self._usual, self._has_passed_late = TemporaryLimit(held, now), False

@@ -56,8 +56,8 @@ def take_extra_checks(
     is_patient_due = not has_patient_check and pool.busy.take_patient_check(
         name, now, is_last=is_last, long_check_passed_at=pool.long_check_passed_at
     )
-    is_limited = server.limiter is not None and server.limiter.limit is not None
-    return ExtraChecks(neighbour, is_long_due, is_patient_due, is_limited)
+    is_queue_check_due = server.limiter is not None and server.limiter.is_half_used
+    return ExtraChecks(neighbour, is_long_due, is_patient_due, is_queue_check_due)
 
 
 def take_down_servers(pool: WatchedPool) -> set[str]:

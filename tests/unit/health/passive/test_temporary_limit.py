@@ -59,6 +59,12 @@ def test_the_limit_rises_with_the_rate_but_does_not_fall_with_it():
     assert server.overload(200, per_s=2).limit == 602
 
 
+@pytest.mark.parametrize(("held", "is_half_used"), [(5, False), (76, False), (77, True)])
+def test_a_limit_is_half_used_from_half_of_its_allowance(held, is_half_used):
+    server = busy().play(2, per_s=5, held=held, check="times out")
+    assert (server.limit, server.limiter.is_half_used) == (152, is_half_used)
+
+
 def test_the_limit_ends_30_s_after_the_last_timeout():
     server = busy().overload(10, per_s=20).play(28, per_s=5, held=7)
     assert server.limit == 607
