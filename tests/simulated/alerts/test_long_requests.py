@@ -70,7 +70,7 @@ def test_slow_responses_page_only_if_they_used_to_be_quick(new_cluster, usual_s,
     cluster = visit(new_cluster, delay_s=usual_s)
     cluster.wait(30)
     set_servers(cluster, delay_s=LONG_S)
-    cluster.wait(20)
+    cluster.wait(35)  # until most networks have had a slow response
     [problem] = cluster.status().problems
     assert (problem.rule, problem.level) == ("latency", level)
 

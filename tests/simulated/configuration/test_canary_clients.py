@@ -162,7 +162,8 @@ def test_a_wrong_access_rule_is_found_with_two_client_networks(new_cluster, rest
     for _ in range(2):
         assert "rules refuse " in apply(cluster, exit_code=1)["nodes"]["dublin/a"]["detail"]
     seen = apply(cluster, "--accept", FINDING, exit_code=0)["seen"]
-    assert seen["dublin/a"]["networks"] == 2
+    # A simulated restart closes the ports for a moment, so one network may have left by DNS.
+    assert seen["dublin/a"]["networks"] in ({1, 2} if restarts else {2})
     assert seen["edge-1"] == {"requests": 0, "networks": 0}
 
 
