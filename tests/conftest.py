@@ -11,11 +11,11 @@ import logging
 import os
 import resource
 import signal
-import socket
 
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
+from tests.support.clusters.fork_server import shared_server
 from tests.support.selection import is_extended
 
 gc.disable()  # during collection, which frees nothing
@@ -48,15 +48,9 @@ def pytest_configure(config):
     """Starts one fork server for all workers of xdist: one for each would take two CPU seconds more for each."""
     if not config.getoption("numprocesses", None) or hasattr(config, "workerinput"):
         return
-    from tests.support.clusters import fork_server
-
-    name = f"gslb-fork-server-{os.getpid()}"
-    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listening:
-        listening.bind(f"\0{name}")
-        listening.listen()
-        server = fork_server.start_server(listening)
-    os.environ[fork_server.SHARED] = f"{fork_server.ROOT}:{name}"
-    config.add_cleanup(lambda: (server.kill(), server.wait()))
+    stack = contextlib.ExitStack()
+    stack.enter_context(shared_server())
+    config.add_cleanup(stack.close)
 
 
 def pytest_xdist_newgateway(gateway):

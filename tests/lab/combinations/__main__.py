@@ -18,6 +18,7 @@ from tests.lab.combinations.rows import all_rows, described, parsed, share_of, s
 from tests.lab.combinations.run import Failure, run
 from tests.lab.combinations.setting import Row
 from tests.lab.combinations.settings import SETTINGS
+from tests.support.clusters.fork_server import shared_server
 
 COMMAND = ".venv/bin/python -m tests.lab.combinations"
 DETAILS_MAX = 3  # lines for each failed check
@@ -76,9 +77,11 @@ def main() -> int:
     rows = _chosen(options)
     began = time.monotonic()
     failed: list[tuple[Row, str]] = []
-    with tempfile.TemporaryDirectory(prefix="gslb-") as folder:
+    context = multiprocessing.get_context("forkserver")
+    context.set_forkserver_preload([run.__module__])  # or each process would import it
+    with tempfile.TemporaryDirectory(prefix="gslb-") as folder, shared_server():
         # Leaving the block sends SIGTERM to the processes, which then kill their nodes.
-        with multiprocessing.get_context("spawn").Pool(min(options.jobs, len(rows))) as processes:
+        with context.Pool(min(options.jobs, len(rows))) as processes:
             results = processes.imap(partial(run, folder), rows.values())
             for (name, row), failures in zip(rows.items(), results, strict=True):
                 _report(name, row, failures)

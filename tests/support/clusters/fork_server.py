@@ -4,10 +4,13 @@ Each start saves a second of CPU time or more. One fork server runs for a whole 
 worker has a fork of it (tests/conftest.py starts it). To start `python -m gslb …`
 it forks, and the child takes over the command line, environment, streams and session; after the imports it runs the
 same code as a normal start. `gslb demo` and `gslb drill` get a fork server of their own for the nodes that they start.
+
+The imports of gslb are lazy, because only the server needs them, and not its clients.
 """
 
 import array
 import atexit
+import contextlib
 import ctypes
 import gc
 import importlib
@@ -21,28 +24,28 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import IO, Any
 
-from gslb.admin.unix_socket import peer_uid
-from gslb.cli import main as cli
-from gslb.common.json_documents import adapter_of
-from gslb.common.report_fields import DECLARED_FIELDS
-from gslb.config.files.revisions import Revisions
-from gslb.config.load import load
-from gslb.control.cluster.nodes.models import NodeStatus
-from gslb.control.failback.models import SavedServing
-from gslb.control.health.models import SavedLeaders, SavedRegions, SavedServers, SavedServices
-from gslb.control.plans import prefix_tables
-from gslb.control.rollout.models import RolloutOverview
-from gslb.control.status.cluster_responses import ClusterResponse
-from gslb.control.status.history.models import HistoryResponse
-from gslb.node import components
-from gslb.steering.geo.database import location_of
-from gslb.tools.demo import cluster
 from tests.support.clocks.wrong_clock import with_clock_site
+lazy from gslb.admin.unix_socket import peer_uid
+lazy from gslb.cli import main as cli
+lazy from gslb.common.json_documents import adapter_of
+lazy from gslb.common.report_fields import DECLARED_FIELDS
+lazy from gslb.config.files.revisions import Revisions
+lazy from gslb.config.load import load
+lazy from gslb.control.cluster.nodes.models import NodeStatus
+lazy from gslb.control.failback.models import SavedServing
+lazy from gslb.control.health.models import SavedLeaders, SavedRegions, SavedServers, SavedServices
+lazy from gslb.control.plans import prefix_tables
+lazy from gslb.control.rollout.models import RolloutOverview
+lazy from gslb.control.status.cluster_responses import ClusterResponse
+lazy from gslb.control.status.history.models import HistoryResponse
+lazy from gslb.node import components
+lazy from gslb.steering.geo.database import location_of
+lazy from gslb.tools.demo import cluster
 
 ROOT = Path(__file__).resolve().parents[3]
 MODULES = {  # of `-m` -> with `main`
@@ -53,6 +56,7 @@ MODULES = {  # of `-m` -> with `main`
 _LOADED = (
     "gslb.cli.main",
     "gslb.tools.demo.backends",
+    "gslb.tools.demo.cluster",
     "gslb.tools.demo.visitors",
     "gslb.cli.cluster_status",
     "gslb.cli.node_status",
@@ -72,21 +76,6 @@ _LOADED = (
     "prometheus_client.core",
     "encodings.idna",
     "importlib.readers",
-    # see `_with_own_server`
-    *(f"gslb.cli.{name}" for name in set(cli.MODULES.values()) - {"demo", "drill"}),
-)
-# what every node reads from its state directory, and the largest responses that commands read
-_DOCUMENTS = (
-    Revisions,
-    SavedLeaders,
-    SavedRegions,
-    SavedServers,
-    SavedServices,
-    SavedServing,
-    ClusterResponse,
-    HistoryResponse,
-    NodeStatus,
-    RolloutOverview,
 )
 # in the environment: a checkout, and the abstract Unix socket of its shared fork server
 SHARED = "GSLB_FORK_SERVER"
@@ -243,12 +232,29 @@ class ForkServer:
             return ours
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with theirs:
-            process = start_server(theirs)
+            process = _start_server(theirs)
         atexit.register(lambda: (ours.close(), process.wait()))
         return ours
 
 
-def start_server(channel: socket.socket) -> subprocess.Popen[bytes]:
+@contextlib.contextmanager
+def shared_server() -> Iterator[None]:
+    """Runs one fork server for this process and those that it starts, which saves each of them the imports."""
+    name = f"gslb-fork-server-{os.getpid()}"
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listening:
+        listening.bind(f"\0{name}")
+        listening.listen()
+        server = _start_server(listening)
+    os.environ[SHARED] = f"{ROOT}:{name}"
+    try:
+        yield
+    finally:
+        del os.environ[SHARED]
+        server.kill()
+        server.wait()
+
+
+def _start_server(channel: socket.socket) -> subprocess.Popen[bytes]:
     """Starts a fork server for the client at the other end; for many clients, if `channel` listens."""
     command = [sys.executable, "-m", "tests.support.clusters.fork_server", str(channel.fileno())]
     return subprocess.Popen(
@@ -343,6 +349,8 @@ def _warm_up() -> None:
     """Does once what each node and each command would do at its start."""
     for module in _LOADED:
         importlib.import_module(module)
+    for name in set(cli.MODULES.values()) - {"demo", "drill"}:  # see `_with_own_server`
+        importlib.import_module(f"gslb.cli.{name}")
     for name in dir(components):  # resolves its lazy imports
         getattr(components, name)
     # imports the plug-ins, and builds the schemas of their options
@@ -351,7 +359,20 @@ def _warm_up() -> None:
     # pydantic builds a validator when it is first used
     for field in DECLARED_FIELDS.values():
         field.parse(())
-    for document in _DOCUMENTS:
+    # what every node reads from its state directory, and the largest responses that commands read
+    documents = (
+        Revisions,
+        SavedLeaders,
+        SavedRegions,
+        SavedServers,
+        SavedServices,
+        SavedServing,
+        ClusterResponse,
+        HistoryResponse,
+        NodeStatus,
+        RolloutOverview,
+    )
+    for document in documents:
         adapter_of(document)
 
 
