@@ -16,7 +16,7 @@ from typing import Any
 
 from gslb.config.load import load
 from gslb.tools.demo.cluster import Cluster
-from tests.support.clusters.sandbox import ROOT, free_port, settled_status, until
+from tests.support.clusters.sandbox import FORK_SERVER, ROOT, free_port, settled_status, until
 from tests.support.hosts.network import end_group
 from tests.support.hosts.private_network import Addresses
 from tests.support.tls.certificates import Authority
@@ -113,10 +113,12 @@ class DefaultCluster:
         mode: str = "proxy",
         down: Sequence[str] = (),
         memory: str | None = None,
+        forked: bool = False,
     ) -> None:
         """`pools`: the pool of each region. `down`: the regions that are expected to be down.
 
-        `memory`: their `buffers.memory`, for a test that must use it up.
+        `memory`: their `buffers.memory`, for a test that must use it up. `forked`: the fork server starts the
+        nodes, which is quicker, but changes their use of memory.
         """
         self._memory = memory
         self._site = site
@@ -135,6 +137,8 @@ class DefaultCluster:
         for name, content in files.items():
             (config / f"{name}.yaml").write_text(json.dumps(content, indent=1))  # JSON is YAML 1.2
         self._nodes = Cluster(load(config, environment={}), config, self.folder)
+        if forked:
+            self._nodes.launch = FORK_SERVER.popen
 
     def _listen(self, name: str) -> list[dict[str, Any]]:
         node = self.listeners[name]

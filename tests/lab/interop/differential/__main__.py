@@ -81,7 +81,8 @@ class Testbed:
             PRIMARY: checked_pool(site, ports, http2=http2),
             SECONDARY: checked_pool(site, [free_port()], http2=http2),
         }
-        self._gslb = enter(DefaultCluster(site, pools, down=[SECONDARY], memory=memory).running())
+        cluster = DefaultCluster(site, pools, down=[SECONDARY], memory=memory, forked=True)
+        self._gslb = enter(cluster.running())
 
     def close(self) -> None:
         self._processes.close()
