@@ -89,7 +89,8 @@ REPEATABLE = --randomly-seed $(or $(SEED),1) --hypothesis-profile repeatable
 # A worker takes whole files, so that their tests share a cluster. One that crashes isn't replaced: no test runs twice.
 IN_PARALLEL = --dist loadfile --no-loadscope-reorder --max-worker-restart 0 --numprocesses
 # The duration of a test decides which target runs it. The report has all durations.
-DURATIONS = --durations 5 --junitxml build/$@.xml
+REPORT = $@
+DURATIONS = --durations 5 --junitxml build/$(REPORT).xml
 # Most tests of `make test` compute, and most of the others wait. Each worker takes 15 s to collect them.
 # There are port ranges for eight workers.
 workers = $(shell n=$$(($$(nproc) + $(1))); echo $$((n < 8 ? n : 8)))
@@ -101,8 +102,9 @@ check: lint  ## run what a pull request must pass, in about eight minutes: lint,
 	$(BIN)/pytest --basic --rules $(REPEATABLE) $(DURATIONS) $(IN_PARALLEL) $(call workers,1)
 	$(MAKE) -C tests/lab combinations COMBINATIONS=--share
 
+EXTRA_WORKERS = 3
 test-all: programs  ## run all tests, also those that need other programs, root or real time; lists what it had to skip
-	$(BIN)/pytest $(REPEATABLE) $(DURATIONS) $(IN_PARALLEL) $(call workers,3) $(PYTEST)
+	$(BIN)/pytest $(REPEATABLE) $(DURATIONS) $(IN_PARALLEL) $(call workers,$(EXTRA_WORKERS)) $(PYTEST)
 
 # A few tests that measure time or list imports fail under coverage.py.
 coverage: programs  ## report the branches that no test takes, also in the simulator and in nodes; PYTEST="tests/unit" runs some

@@ -11,6 +11,7 @@ import logging
 import os
 import resource
 import signal
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, Phase, settings
@@ -41,12 +42,23 @@ pytest.register_assert_rewrite(
 )
 
 LONGEST = ("tests/e2e/faults/", "tests/e2e/size/", "tests/simulated/rules/test_situations.py")
+BACKGROUND_NICENESS = 10  # a tenth of the weight of other processes
 worker_pids: list[int] = []
+
+
+def pytest_addoption(parser):
+    parser.addoption(
+        "--background",
+        action="store_true",
+        help="give the workers of xdist a low CPU priority; only for tests on a virtual clock",
+    )
 
 
 def pytest_configure(config):
     """Starts one fork server for all workers of xdist: one for each would take two CPU seconds more for each."""
     if not config.getoption("numprocesses", None) or hasattr(config, "workerinput"):
+        return
+    if config.option.background:  # these tests start no real nodes
         return
     stack = contextlib.ExitStack()
     stack.enter_context(shared_server())
@@ -58,6 +70,14 @@ def pytest_xdist_newgateway(gateway):
     worker_pids.append(
         gateway.remote_exec("import os; os.setsid(); channel.send(os.getpid())").receive()
     )
+
+
+def pytest_sessionstart(session):
+    """Lowers a worker's priority for `--background`. Niceness alone counts only within a session: see sched(7)."""
+    if session.config.option.background and hasattr(session.config, "workerinput"):
+        os.nice(BACKGROUND_NICENESS)
+        with contextlib.suppress(OSError):  # not every kernel groups processes by session
+            Path("/proc/self/autogroup").write_text(str(BACKGROUND_NICENESS))
 
 
 def pytest_keyboard_interrupt(excinfo):
