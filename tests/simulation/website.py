@@ -74,6 +74,7 @@ class Website(Server):
         downloads: Whether that of a static file does, for DOWNLOAD_S.
         part_s: The pause between those parts.
         poll_s: When a long poll is answered, on average.
+        checks: How many health checks it has begun to answer.
         failing_checks: So many of the next health checks get 500.
     """
 
@@ -85,6 +86,7 @@ class Website(Server):
         self.downloads = False
         self.part_s = PART_S
         self.poll_s = POLL_S
+        self.checks = 0
         self.failing_checks = 0
         self._chance = random.Random()  # its own, so that gslb's random numbers don't change it
 
@@ -149,6 +151,7 @@ class Website(Server):
             took_s, status = 0.0, 503
         elif request.path in self.statuses:
             took_s, status = now.check_s, 500 if self.failing_checks else now.check_status
+            self.checks += 1
             self.failing_checks = max(0, self.failing_checks - 1)
             if now.check_errors and self._chance.random() < now.check_errors:
                 status = 503

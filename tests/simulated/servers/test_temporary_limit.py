@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from gslb.health.passive.temporary_limit import BACKLOG_S, TemporaryLimiter
+from gslb.health.passive.temporary_limit import BACKLOG_S
 from tests.simulation.crowds import Crowd, locate_crowds, start_crowds
 from tests.simulation.helpers import configure, node_status, share_cookie_key, start
 from tests.simulation.processes import clock
@@ -59,16 +59,16 @@ def test_two_nodes_with_sessions_keep_the_queue_of_their_servers_short(new_clust
     assert not cluster.logged("dublin-a", "is down")
 
 
-def test_a_limit_that_is_hardly_used_causes_no_further_checks(new_cluster, monkeypatch):
+def test_a_limit_that_is_hardly_used_causes_no_further_checks(new_cluster):
     cluster = new_cluster(region_count=1)
     servers = serving(cluster, Behaviour(), users(6))
-    late_passes = []
-    monkeypatch.setattr(TemporaryLimiter, "record_late_pass", lambda one: late_passes.append(one))
     for server in servers:
         server.change(Behaviour(page_s=1.2, check_s=1.2))
-    cluster.wait(12)
+    cluster.wait(6)
     assert all(limits(cluster, "dublin"))
-    assert late_passes == []
+    before = servers[0].checks
+    cluster.wait(12)
+    assert servers[0].checks - before < 15  # 19 if each timeout causes another
 
 
 def test_slow_servers_with_long_polls_and_new_streams_lose_nothing(new_cluster):
