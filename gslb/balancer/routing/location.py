@@ -133,18 +133,16 @@ def is_also_served_directly(route: Route, balancer: Balancer) -> bool:
     path = (
         f"{route.rewrite.prefix.rstrip('/')}/~/~"  # only a route for all paths there matches this
     )
-    routers = filter(None, map(_direct_routers(balancer).get, route.pools))
-    return any(router.find(host, path) for router in routers for host in route.hosts or ("",))
+    others = (_usual_routes(balancer).find(host, path) for host in route.hosts or ("",))
+    pools = set(route.pools)
+    return any(one and one.rewrite is None and not pools.isdisjoint(one.pools) for one in others)
 
 
 @once_per_object
-def _direct_routers(balancer: Balancer) -> dict[str, Router[Route]]:
-    """Return the routes without a rewrite, by pool."""
-    by_pool: dict[str, list[Route]] = {}
-    for route in balancer.routes:
-        for pool in route.pools if route.rewrite is None else ():
-            by_pool.setdefault(pool, []).append(route)
-    return {pool: Router(routes, routes) for pool, routes in by_pool.items()}
+def _usual_routes(balancer: Balancer) -> Router[Route]:
+    """Return the routes that depend on nothing but the host and the path."""
+    routes = [route for route in balancer.routes if not route.conditional]
+    return Router(routes, routes)
 
 
 def location_path(head: bytes) -> bytes | None:

@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.errors import ConfigError
-from tests.integration.balancer.proxy.configured_region import Region, route
+from tests.integration.balancer.proxy.configured_region import WWW, Region, route
 
 pytestmark = pytest.mark.quick_clock
 
@@ -236,6 +236,13 @@ async def test_a_cookie_is_copied_unless_a_logout_could_take_a_route_without_the
     shop = route("/shop/*", rewrite={"prefix": "/store/"})
     await region.run(shop, other, reply=response(200, "Set-Cookie: s=1; Path=/store"))
     assert (await region.ask("/shop/login")).fields["set-cookie"].endswith(f"s=1; Path={path}")
+
+
+async def test_a_route_that_gets_no_logout_does_not_stop_the_copy_of_a_cookie(region):
+    sockets = {"match": {"headers": {"Upgrade": "websocket"}}, "pool": "web"}
+    site = {"match": {"host": WWW, "path": "/*"}, "pool": "web", "rewrite": {"prefix": "/app/"}}
+    await region.run(sockets, site, route("/*"), reply=response(200, "Set-Cookie: s=1; Path=/app"))
+    assert (await region.ask("/login")).fields["set-cookie"].endswith("s=1; Path=/")
 
 
 # `when: success`
