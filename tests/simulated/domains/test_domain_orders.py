@@ -310,6 +310,21 @@ def test_an_old_refusal_does_not_hide_a_lasting_outage_of_the_ca(new_cluster, mo
     assert "a fault on our side" in shown(cluster, SHOP)
 
 
+def test_an_old_refusal_does_not_hide_that_the_ca_fails_all_orders(new_cluster, monkeypatch):
+    monkeypatch.setattr("gslb.control.domains.issuing.orders.LASTING_FAILURES", 1)
+    cluster, ca = started(new_cluster)
+    add_with_cname(cluster, ca, SHOP)
+    until_shown(cluster, SHOP, "active")
+    ca.refusals[SHOP] = OrderError("SERVFAIL", kind="dns")
+    ca.skip(65 * DAY_S)
+    add(cluster, SHOP)
+    until_shown(cluster, SHOP, "can't look up its DNS records")
+    ca.refusals[SHOP] = OrderError("503", affects_all=True, is_temporary=True)
+    ca.skip(23 * DAY_S)
+    add(cluster, SHOP)
+    cluster.until(lambda: "domain renewals" in certificate_problems(cluster), 30, poll_s=2)
+
+
 def test_certificates_that_the_ca_cannot_validate_page_only_if_that_is_so_for_all(new_cluster):
     async def elsewhere(name):  # as with DNS that depends on the continent
         return [ca.dns.host.address]

@@ -358,8 +358,7 @@ class DomainIssuer(Component):
         except OrderError as error:
             if not self._account.pause_s(time.monotonic()):
                 self._account.record_outage(error)
-            failures = self._account.outage.count + self._account.refusal.count
-            await self._orders.record_fault(domain, failures)
+            await self._orders.record_fault(domain)
         else:
             self._checks.identities = ca.caa_identities
             if (verdict := await self._check(domain)) is None:

@@ -38,7 +38,7 @@ lazy from gslb.control.certificates.acme.client import AcmeClient, AcmeOrder
 
 # If the CA fails to connect for so many customers in a row, the fault is ours, such as a firewall.
 UNREACHED_MIN = 3
-# After so many failures in a row, which take five minutes, a fault of ours outweighs an old refusal.
+# After so many failures in a row, which take at least five minutes, a fault of ours outweighs an old refusal.
 LASTING_FAILURES = 7
 _SAVED_LEDGER = ReportType(OrderLedger, default=OrderLedger())
 
@@ -122,13 +122,15 @@ class DomainOrders:
             new = replace(new, delay=old.delay)
         await self._store.put_progress(domain.name, new)
 
-    async def record_fault(self, domain: Domain, failures: int) -> None:
-        """Note that a fault of ours, with so many failures in a row, prevents an order.
+    async def record_fault(self, domain: Domain) -> None:
+        """Note that the CA or our own nodes keep a domain from getting its certificate.
 
         If it lasts, it replaces a refusal, whose cause may be gone. Otherwise the certificate would
         expire without an alert.
         """
-        if failures < LASTING_FAILURES:
+        unready = (one for (service, _), one in self._unready.items() if service == domain.service)
+        setbacks = self._account.outage, self._account.refusal, *unready
+        if all(one.count < LASTING_FAILURES for one in setbacks):
             await self.record(domain, delay=UNAVAILABLE)
         else:
             progress = replace(self.progress(domain), delay=UNAVAILABLE)
@@ -138,6 +140,8 @@ class DomainOrders:
         if domain.certificate is None:
             self._save(self.ledger.with_order(domain.name, attempt, self._context.unix_s()))
         await self.record(domain, attempt=attempt, delay=delay)
+        if delay == UNAVAILABLE:
+            await self.record_fault(domain)
 
     # Our side of the challenge
 
@@ -169,8 +173,7 @@ class DomainOrders:
                 return await self._dns.verify_zone(entry)
             except OrderError as error:
                 self._note_unready(domain, verdict, error)
-        setback = self._unready.get((domain.service, verdict), Setback())
-        await self.record_fault(domain, setback.count)
+        await self.record_fault(domain)
         return None
 
     # The order
