@@ -7,7 +7,7 @@ in `/odata/$metadata`, so only names like those of nginx's variables count.
 import re
 from collections.abc import Callable, Mapping, Sequence
 
-from gslb.common.patterns import PATTERN_TOKEN, compile_pattern, count_groups
+from gslb.common.patterns import compile_pattern, count_groups
 from gslb.config.files.source import Source, all_route_lists
 from gslb.config.files.yaml_reader import Document
 from gslb.config.requests.paths import Paths, common_path
@@ -151,8 +151,8 @@ def _check_guarded_paths(document: Document, path: KeyPath, route: RouteSection)
         document.tolerate(
             (*path, index) if isinstance(written, list) else path,
             f"{text} is a plain path and no regex, so this guard {effect}",
-            f"write a path such as /admin/*, or {{regex: '{text}'}}; a literal {literal} is "
-            f"%{ord(literal):02X}",
+            "write * for a part of the path, as in /admin/*, or use {regex: …}; "
+            f"a literal {literal} is %{ord(literal):02X}",
         )
 
 
@@ -160,14 +160,14 @@ def _missed_path(paths: Sequence[str | Regex]) -> str | None:
     r"""Return a path that only nginx would match, by a regex that was written for a search.
 
     Such a regex matches no whole path, as `\.php$`, or is anchored only at its start, as `^/admin`.
-    Or it only lists paths, as `/\.git`, and leaves open what plain paths would cover below them.
+    Or it matches a single path, as `/\.git`, and leaves open what a plain path would cover below it.
     """
     sets = [Paths.matching(o.text) if isinstance(o, Regex) else Paths.written(o) for o in paths]
     for pattern in (one.text for one in paths if isinstance(one, Regex)):
         if (whole := common_path([Paths.matching(pattern)])) is None:
             path = common_path([Paths.matching(f".*(?:{pattern}).*")])
             find = compile_pattern(pattern).search
-        elif _has_start_anchor(pattern) or not _has_repetition(pattern):
+        elif _has_start_anchor(pattern) or Paths.written(whole).includes(Paths.matching(pattern)):
             path, find = f"{whole.rstrip('/')}/x", compile_pattern(pattern).match
         else:
             continue
@@ -175,10 +175,6 @@ def _missed_path(paths: Sequence[str | Regex]) -> str | None:
         if path and is_found and not any(one.includes(Paths.written(path)) for one in sets):
             return path
     return None
-
-
-def _has_repetition(pattern: str) -> bool:
-    return any(token["repeat"] and token[0][0] != "?" for token in PATTERN_TOKEN.finditer(pattern))
 
 
 def _check_headers(document: Document, path: KeyPath, part: RouteSettings, *, groups: int) -> None:
