@@ -155,7 +155,7 @@ class CatchUp:
         nodes = filter(is_region_node, peers) if self._plans.config.node_keys else ()
         regional = {one for one in nodes if peers[one] is Knowledge.SURE}
         self._released.update(map(region_of_node, regional))
-        if here and self._is_cleared_by_probes(now):
+        if here and self.is_cleared_by_probes(now):
             self._released.add(here)
         is_listening = self.is_listening(now)
         knowledge = next_knowledge(
@@ -192,7 +192,7 @@ class CatchUp:
         must_wait = self._is_cold_start and now < until and (bool(found) or may_refuse_soon)
         self.start_wait = StartWait(until) if must_wait else None
 
-    def _is_cleared_by_probes(self, now: float) -> bool:
+    def is_cleared_by_probes(self, now: float) -> bool:
         """Whether a probe has said that this region isn't held, and no recent one that it is.
 
         So a node that reaches neither Redis nor a witness still serves the clients that the edges

@@ -54,9 +54,8 @@ def next_knowledge(
     Args:
         own: What it knew until now.
         peers: The knowledge of each node whose current overrides it has received.
-        is_edge: Only edges move clients by a hold, so an edge that hears all others knows all such
-            holds. A region node waits until an edge is SURE, since its own list of edges may be
-            incomplete.
+        is_edge: Only edges share holds, so an edge that hears all others knows all holds. A region
+            node waits until an edge is SURE, since its own list of edges may be incomplete.
         hears_all_edges: Whether the peers include every edge that may have run meanwhile.
         is_listening: Whether it may yet hear further nodes, because it has just started.
     """

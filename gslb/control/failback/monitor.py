@@ -73,10 +73,10 @@ class FailbackMonitor(Component):
         losses = Losses(context, plans, members, regions, checks, witnesses)
         self._edge = EdgeHolds(context, overrides, losses, witnesses)
         self._region = RegionFailback(context, plans, members, regions.health, servers, witnesses)
-        self._region_holds = RegionHolds(context, plans, members, overrides)
         self.catch_up = CatchUp(
             context, plans, members, overrides, witnesses, is_cold_start=is_cold_start
         )
+        self._region_holds = RegionHolds(context, plans, members, overrides, self.catch_up)
         self._is_edge = context.role == "edge"
         self._services: list[Service] = []
         self._manual_regions: set[str] = set()  # those with gslb's balancer

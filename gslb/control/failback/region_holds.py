@@ -3,17 +3,22 @@
 While the region is drained, its node forwards the clients that still reach it to the standby. The
 edges replace the drain with a hold just before it expires, but without Redis that hold doesn't arrive
 in time. The node would then let these clients write to the stale data again.
+
+The edges still decide. So the node's hold is provisional: it isn't shared, and ends as soon as their
+probes say that the region isn't held, as after an undrain that hasn't reached the node.
 """
 
 from collections.abc import Mapping, Sequence
 
 from gslb.common.lww_map import Stamp
 from gslb.control.cluster.members import Members
+from gslb.control.failback.catch_up import CatchUp
 from gslb.control.failback.stops import EXPIRY_LEAD_MS, Orders, Stop, read_orders
 from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.holds import hold_targets, is_replaced
 from gslb.control.overrides.models import OVERRIDES
 from gslb.control.plans.component import Plans
+from gslb.health.overrides.kinds import Hold
 from gslb.model import Service, Status
 from gslb.runtime.context import NodeContext
 from gslb.steering.standbys import usual_regions
@@ -33,12 +38,18 @@ class RegionHolds:
     """Call `evaluate` with each Status, before it is published."""
 
     def __init__(
-        self, context: NodeContext, plans: Plans, members: Members, overrides: OverrideControl
+        self,
+        context: NodeContext,
+        plans: Plans,
+        members: Members,
+        overrides: OverrideControl,
+        catch_up: CatchUp,
     ) -> None:
         self._context = context
         self._plans = plans
         self._members = members
         self._overrides = overrides
+        self._catch_up = catch_up
         self._moved: Mapping[str, Stamp] = {}  # by service, the epoch that has moved its clients
 
     def evaluate(self, services: Sequence[Service], status: Status, now: float) -> None:
@@ -46,6 +57,15 @@ class RegionHolds:
         here = self._context.region
         if not (self._moved or any(here in regions for regions in status.held.values())):
             return
+        ending = self._follow_overrides(services, status)
+        if self._catch_up.is_cleared_by_probes(now):
+            self._withdraw()
+        elif ending and not self._hears_edge(now):
+            self._hold(ending)
+
+    def _follow_overrides(self, services: Sequence[Service], status: Status) -> dict[str, Orders]:
+        """Return, by service, the overrides that have moved clients and are about to expire."""
+        here = self._context.region
         entries = list(self._overrides.overrides.entries.values())
         own = [service for service in services if here in service.region_names]
         all_orders = read_orders(own, entries, self._context.now_ms())
@@ -61,8 +81,7 @@ class RegionHolds:
                 if orders.stop in {Stop.EXPIRING, Stop.NONE}:
                     ending[service.name] = orders
         self._moved = moved
-        if ending and not self._hears_edge(now):
-            self._hold(ending)
+        return ending
 
     def _hears_edge(self, now: float) -> bool:
         edges = self._members.of_region("", now)
@@ -75,4 +94,10 @@ class RegionHolds:
             len(self._overrides.active()),
             is_regional=all(orders.is_regional for orders in ending.values()),
         )
-        self._overrides.hold(targets)
+        self._overrides.hold(targets, is_confirmed=False)
+
+    def _withdraw(self) -> None:
+        for hold in self._overrides.active():
+            if isinstance(hold, Hold) and not hold.is_confirmed:
+                text = f"{hold.target} is no longer held here, because the edges don't hold it"
+                self._overrides.withdraw_hold(hold, text)

@@ -272,13 +272,14 @@ class OverrideControl(Component):
                 self._add_automatic(delay, text)
                 self._save()
 
-    def hold(self, epochs: Mapping[str, Stamp | None]) -> None:
-        """Hold regions for manual failback, at all nodes.
+    def hold(self, epochs: Mapping[str, Stamp | None], *, is_confirmed: bool = True) -> None:
+        """Hold regions for manual failback.
 
         Args:
             epochs: By target: None after a failure. If the hold continues an override that
                 expires, the newest stamp that this node knows for the target. The hold then loses
                 against every later command, such as an `undrain` that hasn't arrived here yet.
+            is_confirmed: Whether the holds apply at all nodes, and not only at this one.
         """
         now_ms = self._context.now_ms()
         for target, epoch in epochs.items():
@@ -288,6 +289,7 @@ class OverrideControl(Component):
                 author=FAILBACK,
                 stamp=self.overrides.successor(epoch) if epoch else self.overrides.tick(now_ms),
                 since_ms=now_ms,
+                is_confirmed=is_confirmed,
             )
             why = ", although its override expires" if epoch else ""
             text = f"{target} gets no clients until `gslb undrain`{why}"

@@ -136,11 +136,11 @@ class ForceDown(TakeOut):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hold(_Entry):
-    """An edge has moved the target's clients, and its failback is manual.
+    """The target's clients were moved, and its failback is manual.
 
     Attributes:
-        is_confirmed: False only for a provisional hold that 0.4.0 has saved. It isn't shared
-            before control/failback/edge_holds.py has decided on it.
+        is_confirmed: False for a provisional hold, which applies only at its own node. A region node
+            sets one (control/failback/region_holds.py), and an edge of 0.4.0 may have saved one.
     """
 
     kind: Literal["hold"] = "hold"

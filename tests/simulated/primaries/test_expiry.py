@@ -157,14 +157,14 @@ def writes_stay_at_the_standby(cluster, for_s):
         stays(cluster, STANDBY, for_s=0.25)
 
 
-def drain_without_redis(cluster, *nodes):
+def drain_without_redis(cluster, *nodes, target="dublin"):
     """The copy of the last node gets the latest stamp."""
     cluster.kill("redis")
     cluster.wait(1)
     for name in nodes:
         with cluster.on(name) as node:
             url = admin_url(node)
-        cluster.gslb("drain", "dublin", "--for", "6s", "--node", url, "--break-glass", on=name)
+        cluster.gslb("drain", target, "--for", "6s", "--node", url, "--break-glass", on=name)
         cluster.wait(0.1)
     cluster.wait(SPREAD_S)
 
@@ -205,15 +205,24 @@ def test_a_region_holds_itself_if_redis_is_lost_before_its_drain_expires(
 
 def test_an_undrain_that_the_region_has_missed_ends_the_hold_that_it_set_itself(new_cluster):
     cluster = started(new_cluster)
-    cluster.output("drain", "dublin", "--for", "10s")
+    cluster.output("drain", "dublin", "--for", "8s")
     cluster.wait(SPREAD_S)
     with cut(cluster, ["dublin"], ["redis", "redis-2", WITNESS]):
-        cluster.gslb("undrain", "dublin")
-        cluster.wait(12)
-        assert waiting(cluster, "dublin") == [TARGET]
-    cluster.until(lambda: waiting(cluster, "dublin") == [], within_s=10)
-    cluster.until(lambda: dns_regions(cluster) == PRIMARY, RETURN_S)
-    stays(cluster, PRIMARY, for_s=3)
+        cluster.wait(10)
+        assert request(cluster, "dublin", "POST").body == b"virginia-web-1"
+        cluster.output("undrain", "dublin")
+        cluster.until(lambda: request(cluster, "dublin", "POST").body == b"dublin-web-1", 5)
+        cluster.until(lambda: dns_regions(cluster) == PRIMARY, RETURN_S)
+    stays(cluster, PRIMARY, for_s=4)
+
+
+def test_a_drain_of_which_no_edge_has_heard_leaves_no_hold_that_could_spread(new_cluster):
+    cluster = with_one_redis(new_cluster)
+    drain_without_redis(cluster, "dublin", target=TARGET)
+    cluster.wait(9)
+    assert waiting(cluster, "dublin") == []
+    cluster.start("redis")
+    stays(cluster, PRIMARY, for_s=4)
 
 
 def test_without_redis_a_drain_that_has_moved_nobody_just_expires(new_cluster):
