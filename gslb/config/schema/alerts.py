@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Annotated, Any, Literal, get_args
+from typing import Annotated, Any, Literal, Self, get_args
 
 from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import AfterValidator, Field, Strict, model_validator
@@ -543,6 +543,10 @@ class RulesSection(Section):
                 }
                 filled[name] = defaults | value[name]
         return filled
+
+    def __deepcopy__(self, memo: dict[int, Any] | None = None) -> Self:
+        """The rules are immutable. Pydantic would copy them all for each default of `alerts`."""
+        return self
 
 
 _TRAITS: dict[str, RuleTraits] = {
