@@ -112,7 +112,10 @@ class PathHistory:
 
     def without_broken_paths(self, votes: Iterable[Vote]) -> list[Vote]:
         """Return the votes without their failures for paths that have never been served."""
-        return [vote if self._is_new_failure(vote) else vote._replace(failed=0) for vote in votes]
+        return [
+            vote._replace(failed=0) if vote.failed and not self._is_new_failure(vote) else vote
+            for vote in votes
+        ]
 
     def _is_new_failure(self, vote: Vote) -> bool:
         record = self._served.get(vote.failed_path or vote.slow_path)

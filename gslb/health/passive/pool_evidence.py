@@ -111,10 +111,10 @@ def has_failing_clients(evidence: PoolEvidence, now: float, since: float) -> boo
         for vote in by_network(chain.from_iterable(moved))
         if vote.failed >= TOTAL_ERROR_RATE * vote.requests
     }
-    counts = RequestCounts.sum(
-        RequestCounts(vote.requests, vote.slow, vote.failed)
-        for vote in evidence.here.votes(now, since, PRECISE_VOTES)
-        if vote.network not in failing_there
+    here = evidence.here.votes(now, since, PRECISE_VOTES)
+    counted = [vote for vote in here if vote.network not in failing_there]
+    counts = RequestCounts(
+        requests=sum(vote.requests for vote in counted), failed=sum(vote.failed for vote in counted)
     )
     return counts.error_rate >= evidence.rule.error_rate
 

@@ -147,7 +147,10 @@ class SampleWindow:
 def _with_slow_as_failed(vote: Vote, ignored_paths: Collection[bytes]) -> Vote:
     """Return a vote in which a request fails when it becomes slow, and not again when it ends."""
     slow = 0 if vote.slow_path in ignored_paths else vote.slow
-    return vote._replace(failed=vote.failed_at_once + slow, abandoned=0)
+    failed = vote.failed_at_once + slow
+    if failed == vote.failed and not vote.abandoned:
+        return vote
+    return vote._replace(failed=failed, abandoned=0)
 
 
 def _without_paths(vote: Vote, paths: Collection[bytes]) -> Vote:

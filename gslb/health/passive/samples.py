@@ -23,8 +23,9 @@ A request may be counted in two steps, so that a hang shows before it ends. One 
 more failures than requests.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable
-from enum import Enum, auto
+from enum import Enum, IntEnum, auto
 from typing import NamedTuple
 
 from gslb.model import ServicePool
@@ -132,7 +133,7 @@ class Vote(NamedTuple):
         return self.requests > self.failed + self.refused
 
 
-class RequestProgress(Enum):
+class RequestProgress(IntEnum):  # a key for each vote, and a plain Enum is slow to hash
     """What has happened to a request. See stalls.py."""
 
     BEGUN = auto()  # the response has begun
@@ -191,18 +192,26 @@ class RequestSample(NamedTuple):
 def by_network(votes: Iterable[Vote]) -> list[Vote]:
     """Add up the votes of each network, without their paths."""
     merged: dict[int, Vote] = {}
+    later = defaultdict[int, list[Vote]](list)
     for vote in votes:
-        old = merged.setdefault(vote.network, vote)
-        if old is not vote:
-            merged[vote.network] = Vote(
-                vote.network,
-                old.requests + vote.requests,
-                old.bad + vote.bad,
-                old.slow + vote.slow,
-                old.failed + vote.failed,
-            )
+        if vote.network in merged:
+            later[vote.network].append(vote)
+        else:
+            merged[vote.network] = vote
+    for network, others in later.items():
+        merged[network] = _total(merged[network], others)
     # A request can turn bad after an older sample has counted it, so `bad` may exceed `requests`.
     return [
         vote._replace(requests=vote.bad) if vote.bad > vote.requests else vote
         for vote in merged.values()
     ]
+
+
+def _total(first: Vote, others: Iterable[Vote]) -> Vote:
+    requests, bad, slow, failed = first.requests, first.bad, first.slow, first.failed
+    for vote in others:
+        requests += vote.requests
+        bad += vote.bad
+        slow += vote.slow
+        failed += vote.failed
+    return Vote(first.network, requests, bad, slow, failed)
