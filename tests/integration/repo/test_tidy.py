@@ -53,6 +53,7 @@ MAY_CATCH_ALL = {
     "gslb/http/http2/multiplexer.py": 1,
     "gslb/http/listeners/http_server.py": 1,
 }
+TASK_STARTERS = ("create_task", "ensure_future", "TaskGroup", "Thread")
 MAY_START_TASKS = {  # all others use gslb/common/tasks.py, which starts them again
     "gslb/control/status/api.py",  # requests await it
     "gslb/cli/reload.py",  # a command, and no node
@@ -80,9 +81,25 @@ def tree(name: str) -> ast.Module:
     return ast.parse(source(name))
 
 
-@cache
-def nodes(name: str) -> list[ast.AST]:
-    return list(ast.walk(tree(name)))
+@pytest.fixture(scope="module", autouse=True)
+def forget_trees() -> Iterator[None]:
+    """Each full garbage collection of a later test would visit all their nodes."""
+    yield
+    tree.cache_clear()
+
+
+def statements(top: ast.AST) -> list[ast.AST]:
+    """Like `ast.walk`, without the expressions, which are most of the nodes."""
+    nodes: list[ast.AST] = [top]
+    for node in nodes:
+        for block in ("body", "handlers", "cases", "orelse", "finalbody"):
+            nodes += getattr(node, block, ())
+    return nodes
+
+
+def containing(pattern: str, names: list[str]) -> list[str]:
+    """The files that are worth parsing for a rule: a search of the text is much quicker."""
+    return [name for name in names if re.search(pattern, source(name))]
 
 
 def public_classes(name: str) -> list[str]:
@@ -94,8 +111,8 @@ def public_classes(name: str) -> list[str]:
     ]
 
 
-def functions(name: str) -> list[Function]:
-    return [node for node in nodes(name) if isinstance(node, Function)]
+def functions(module: ast.Module) -> list[Function]:
+    return [node for node in statements(module) if isinstance(node, Function)]
 
 
 def found(pattern: re.Pattern[str], names: list[str]) -> list[str]:
@@ -103,7 +120,7 @@ def found(pattern: re.Pattern[str], names: list[str]) -> list[str]:
     return [
         f"{name}:{number}: {line.strip()}"
         for name in names
-        if not name.startswith("tests/integration/repo/")
+        if not name.startswith("tests/integration/repo/") and pattern.search(source(name))
         for number, line in enumerate(source(name).splitlines(), 1)
         if pattern.search(line)
     ]
@@ -144,7 +161,8 @@ def catches_all(node: ast.AST) -> bool:
 
 
 def test_nothing_catches_everything() -> None:
-    counts = {name: sum(map(catches_all, nodes(name))) for name in MODULES}
+    names = containing(r"except\s*:|Exception", MODULES)
+    counts = {name: sum(map(catches_all, ast.walk(tree(name)))) for name in names}
     assert {name: count for name, count in counts.items() if count} == MAY_CATCH_ALL
 
 
@@ -164,19 +182,17 @@ def test_catching_everything_is_recognised(code: str, caught: bool) -> None:
 
 
 def starts_task(node: ast.AST) -> bool:
-    return isinstance(node, ast.Attribute) and node.attr in {
-        "create_task",
-        "ensure_future",
-        "TaskGroup",
-        "Thread",
-    }
+    return isinstance(node, ast.Attribute) and node.attr in TASK_STARTERS
 
 
 def test_tasks_are_started_where_they_are_started_again_if_they_fail() -> None:
     names = [
-        name for name in MODULES if not name.startswith(("gslb/tools/demo/", "gslb/tools/drill/"))
+        name
+        for name in containing("|".join(TASK_STARTERS), MODULES)
+        if not name.startswith(("gslb/tools/demo/", "gslb/tools/drill/"))
     ]
-    assert {name for name in names if any(map(starts_task, nodes(name)))} == MAY_START_TASKS
+    starting = {name for name in names if any(map(starts_task, ast.walk(tree(name))))}
+    assert starting == MAY_START_TASKS
 
 
 def repeats_late(function: Function) -> bool:
@@ -198,9 +214,12 @@ def test_sockets_are_watched_in_one_place() -> None:
 
 
 def test_a_timer_that_repeats_itself_starts_again_before_its_work() -> None:
-    timed = [name for name in MODULES if "call_" in source(name)]
+    timed = containing("call_(later|at)", MODULES)
     late = {
-        f"{name}: {node.name}" for name in timed for node in functions(name) if repeats_late(node)
+        f"{name}: {node.name}"
+        for name in timed
+        for node in functions(tree(name))
+        if repeats_late(node)
     }
     assert late == {
         "gslb/balancer/proxy/regions/region_retry.py: _expire",  # it either waits again, or ends
@@ -257,7 +276,7 @@ def test_nobody_imports_what_another_module_keeps_to_itself() -> None:
     private = [
         f"{name}:{node.lineno}: {alias.name}"
         for name in MODULES
-        for node in nodes(name)
+        for node in statements(tree(name))
         if isinstance(node, ast.ImportFrom) and (node.module or "").startswith("gslb")
         for alias in node.names
         if any(
@@ -270,7 +289,7 @@ def test_nobody_imports_what_another_module_keeps_to_itself() -> None:
 
 def core_modules() -> list[str]:
     """Those of them that hold behaviour."""
-    return [name for name in held_as_core() if any(behaves(node) for node in functions(name))]
+    return [name for name in held_as_core() if any(behaves(node) for node in functions(tree(name)))]
 
 
 def test_a_core_module_has_a_unit_test_in_the_same_place() -> None:
@@ -305,7 +324,7 @@ def registered(name: str) -> list[str]:
     """The names that a file registers."""
     return [
         decorator.args[0].value
-        for node in nodes(name)
+        for node in statements(tree(name))
         if isinstance(node, ast.ClassDef)
         for decorator in node.decorator_list
         if isinstance(decorator, ast.Call)
@@ -345,7 +364,7 @@ def test_unit_tests_do_not_sleep() -> None:
     """But for a moment in a loop that polls."""
     sleeping = [
         f"{name}:{node.lineno}"
-        for name in TESTS
+        for name in containing("sleep", TESTS)
         if name.startswith(("tests/unit/", "tests/integration/contract/"))
         for node in outside_loops(tree(name))
         if isinstance(node, ast.Attribute)
@@ -389,8 +408,8 @@ def test_no_module_imports_a_test_module() -> None:
     """Shared helpers belong in tests/support/, and shared fixtures in the nearest conftest.py."""
     imports = [
         f"{name}:{node.lineno}"
-        for name in TESTS
-        for node in nodes(name)
+        for name in containing("test_(?<!def test_)|conftest", TESTS)
+        for node in ast.walk(tree(name))
         if imports_test_module(node)
     ]
     assert imports == []
@@ -418,8 +437,9 @@ def test_an_import_of_a_test_module_is_recognised(template: str) -> None:
 def test_every_test_can_fail() -> None:
     """It asserts, expects an exception, or calls something that does, here or named for it elsewhere."""
     idle = []
-    for name in TESTS:
-        helpers = {node.name: node for node in functions(name)}
+    for name in containing("def test_", TESTS):
+        module = ast.parse(source(name))  # all these trees would take much memory
+        helpers = {node.name: node for node in functions(module)}
         tests = [node for node in helpers.values() if node.name.startswith("test_")]
         idle += [
             f"{name}:{node.lineno}: {node.name}" for node in tests if not judges(node, helpers)
@@ -431,7 +451,7 @@ JUDGING = re.compile(r"_?(assert|check|expect|until|shows|stays|wait|timeout|rai
 
 
 def judges(node: Function, helpers: dict[str, Function]) -> bool:
-    if any(isinstance(child, ast.Assert) for child in ast.walk(node)):
+    if any(isinstance(child, ast.Assert) for child in statements(node)):
         return True
     used = {
         child.id if isinstance(child, ast.Name) else child.attr
