@@ -36,6 +36,7 @@ class YamlText:
     def __init__(self, file: str, text: str) -> None:
         self._file = file
         self.text = text if text.endswith("\n") else f"{text}\n"
+        self._root: Node | None = None  # of the current text, once it has been parsed
 
     def names(self, *path: str) -> list[str]:
         """Return the keys of a mapping, or the items of a list; none if it is missing."""
@@ -96,7 +97,9 @@ class YamlText:
             self._replace(start, end, "")  # YAML allows a comma after the last entry
 
     def _find(self, path: Sequence[str]) -> Node | None:
-        node: Node | None = new_pure_parser().compose(self.text)
+        if self._root is None:
+            self._root = new_pure_parser().compose(self.text)
+        node: Node | None = self._root
         for key in path:
             node = next((entry.value for entry in _entries(node) if entry.name == key), None)
         return None if node is None or node.tag == "tag:yaml.org,2002:null" else node
@@ -127,6 +130,7 @@ class YamlText:
 
     def _replace(self, start: int, end: int, text: str) -> None:
         self.text = self.text[:start] + text + self.text[end:]
+        self._root = None
 
 
 def _entries(node: Node | None) -> list[_Entry]:
