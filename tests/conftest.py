@@ -136,6 +136,19 @@ def pytest_collection_finish():
     gc.enable()
 
 
+@pytest.fixture(scope="module", autouse=True)
+def frozen_survivors(request):
+    """Hides what a file leaves behind, such as modules and caches, from later garbage collections.
+
+    Otherwise each full collection, as in `no_cycles`, takes a second after some thousand tests. The other
+    folders run their nodes in processes of their own.
+    """
+    yield
+    if request.node.nodeid.startswith(("tests/unit/", "tests/integration/")):
+        gc.collect()
+        gc.freeze()
+
+
 @pytest.fixture
 def restore_logging():
     """Undoes `logs.install` after the test."""
