@@ -142,18 +142,26 @@ def remove(
 ) -> int:
     """Stop serving domains, and delete their certificates and keys.
 
-    Exits with 0 also if a domain was removed before.
+    Exits with 0 also if a domain was removed before, and with 2 if another service has it.
     """
     edges = _Edges(directory, node)
 
-    def remove_one(name: str) -> RemovedDomain:
+    def service_of(name: str) -> str | None:
         try:
-            owner = service or edges.request(DOMAIN.format(domain=name), DomainDetails).service
+            return edges.request(DOMAIN.format(domain=name), DomainDetails).service
         except client.NodeRefused as error:
             if error.status != HTTPStatus.NOT_FOUND or error.body.get("field") != "domain":
                 raise
+            return None
+
+    def remove_one(name: str) -> RemovedDomain:
+        if (owner := service or service_of(name)) is None:
             return RemovedDomain(name, "", removed=False)
-        return edges.change("DELETE", name, owner, RemovedDomain)
+        result = edges.change("DELETE", name, owner, RemovedDomain)
+        if not result.removed and (other := service_of(name)):
+            message = f"{name} isn't removed, because it is a domain of {other}"
+            raise client.NodeRefused(message, HTTPStatus.CONFLICT, {})
+        return result
 
     return _change(names, remove_one, as_json=as_json)
 

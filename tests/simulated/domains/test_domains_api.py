@@ -77,9 +77,11 @@ def test_commands_add_list_and_remove_domains_and_can_be_repeated(cluster):
     assert (names(cluster), names(cluster, "--service", OTHER)) == ([BLOG, SHOP], [BLOG])
     assert "did you mean" in cluster.output("domains", "--service", f"x{OTHER}", exit_code=2)
 
-    assert "is not a domain" in cluster.output("domains", "remove", SHOP, "--service", OTHER)
+    output = cluster.output("domains", "remove", SHOP, "--service", OTHER, exit_code=2)
+    assert f"it is a domain of {NEAREST}" in output
     assert f"is removed from {NEAREST}" in cluster.output("domains", "remove", SHOP)
     assert "is not a domain" in cluster.output("domains", "remove", SHOP)
+    assert "is not a domain" in cluster.output("domains", "remove", SHOP, "--service", NEAREST)
     assert names(cluster) == [BLOG]
     with pytest.raises(client.NodeRefused, match="send the request to an edge"):
         cluster.api("/domains", on="dublin")
