@@ -34,6 +34,7 @@ class AdminUrls:
     node: str
     nodes: Sequence[NodeAddress]
     yaml_version: Annotated[str, doc("a hash of the YAML files of that configuration")] = ""
+    has_node_keys: Annotated[bool, doc("whether a region may change only itself")] = False
 
 
 def connect_address(listen: str) -> str:

@@ -268,7 +268,7 @@ def _override(
         return EXIT_FAILURE
     if not node and not as_json and not parsed_target.pool:
         accepted = [urls[name] for name in responses.received]
-        if warning := _unreached_warning(accepted):
+        if warning := _unreached_warning(accepted, parsed_target.region):
             echo(warning)
     return _wait_for_drain(urls, target, wait_s) if wait_s else EXIT_OK
 
@@ -450,11 +450,12 @@ def _partial_warning(
     return f"{text} To undo it, run: {undo}" if undo else text
 
 
-def _unreached_warning(accepted: Sequence[AdminUrl]) -> str:
+def _unreached_warning(accepted: Sequence[AdminUrl], region: str) -> str:
     """Return a warning that names the nodes that an override doesn't reach, or "".
 
     Args:
         accepted: The admin URLs of the nodes that accepted the override.
+        region: That of its target. With `node_keys`, the nodes of other regions would refuse it.
     """
     nodes = []
     shared: list[StoreEndpointStatus] = []
@@ -465,12 +466,17 @@ def _unreached_warning(accepted: Sequence[AdminUrl]) -> str:
             shared += client.parse(StoreStatus, status, url).store
             if any(endpoint.up for endpoint in shared):
                 return ""
-        configured = client.request(accepted[0], "/admin-urls", AdminUrls).nodes
+        configured = client.request(accepted[0], "/admin-urls", AdminUrls)
     except GslbError:
         return ""
     reason = "The shared Redis can't be reached" if shared else "The nodes share no Redis"
     reached = {NodeId.parse(node).name for node in nodes}
-    others = sorted({node.name for node in configured} - reached)
+    others = sorted(
+        node.name
+        for node in configured.nodes
+        if node.name not in reached
+        if node.is_edge or node.name == region or not configured.has_node_keys
+    )
     if not others:
         return ""
     return f"{reason}: run this command on the hosts of {', '.join(others)}, too."

@@ -49,7 +49,8 @@ class ConfigApi(Component):
         active = self._plans.revisions.active
         if active.packed and active.version not in self._yaml_versions:
             self._yaml_versions = {active.version: await asyncio.to_thread(_yaml_version, active)}
-        return AdminUrls(self._node, nodes, self._yaml_versions.get(active.version, ""))
+        yaml_version = self._yaml_versions.get(active.version, "")
+        return AdminUrls(self._node, nodes, yaml_version, bool(self._plans.config.node_keys))
 
 
 def _yaml_version(revision: Revision) -> str:

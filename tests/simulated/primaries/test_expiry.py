@@ -6,6 +6,7 @@ import pytest
 
 from tests.simulation.active_passive import PRIMARY, STANDBY, cut, stays, waiting
 from tests.simulation.cluster import admin_url
+from tests.simulation.config_edits import use_node_keys
 from tests.simulation.helpers import (
     RETURN_S,
     SPREAD_S,
@@ -223,6 +224,15 @@ def test_a_drain_of_which_no_edge_has_heard_leaves_no_hold_that_could_spread(new
     assert waiting(cluster, "dublin") == []
     cluster.start("redis")
     stays(cluster, PRIMARY, for_s=4)
+
+
+def test_without_redis_a_drain_names_only_the_hosts_that_accept_it(new_cluster):
+    cluster = new_cluster(edge_count=2, store_count=1, servers_per_region=1)
+    use_node_keys(cluster)
+    start(cluster)
+    cluster.kill("redis")
+    cluster.wait(SPREAD_S)
+    assert "on the hosts of dublin, edge-2, too" in cluster.output("drain", "dublin")
 
 
 def test_without_redis_a_drain_that_has_moved_nobody_just_expires(new_cluster):
