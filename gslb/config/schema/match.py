@@ -124,7 +124,7 @@ def _parse_path(value: object) -> str | Regex:
     if not isinstance(value, str) or not _PATH.fullmatch(value):
         raise refusal(
             f"{value!r} is not a valid path pattern",
-            "start it with /; end it with * to match all below: /api/*",
+            "start it with /, as in /api/* for all below a folder, or /**.sql for a suffix in any folder",
         )
     if "***" in value:
         raise refusal(
