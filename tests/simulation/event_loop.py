@@ -24,57 +24,41 @@ TURN_S = 1e-6  # each turn of the loop takes this long, so that a busy loop can'
 _counters: dict[type, Iterator[int]] = {}  # see `hash_by_creation`
 
 
+class _Handle(asyncio.Handle):
+    """Leaves out the bookkeeping for asyncio's debug mode. Timers are of this class, too."""
+
+    __slots__ = ("_when",)
+    _repr = _source_traceback = None
+
+    def __init__(
+        self,
+        callback: Callable[..., object],
+        args: tuple[object, ...],
+        loop: SimulatedLoop,
+        context: contextvars.Context | None,
+    ) -> None:
+        self._callback = callback
+        self._args = args
+        self._loop = loop
+        self._context = contextvars.copy_context() if context is None else context
+        self._cancelled = False
+
+    def cancel(self) -> None:
+        self._cancelled = True
+        self._callback = self._args = None
+
+    def when(self) -> float:
+        return self._when
+
+
 def _may_run(handle: asyncio.Handle) -> bool:
     process = handle._context.get(current_process)
     return process is None or process.is_running
 
 
-class Selector(selectors.SelectSelector):
-    """Knows the readers and writers of simulated sockets, and of real ones."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._real = select.epoll()
-
-    def register(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
-        key = super().register(fileobj, events, data)
-        if key.fd < FIRST_DESCRIPTOR and events & selectors.EVENT_READ:
-            self._real.register(key.fd, select.EPOLLIN)
-        return key
-
-    def unregister(self, fileobj: Any) -> selectors.SelectorKey:
-        key = super().unregister(fileobj)
-        if key.fd < FIRST_DESCRIPTOR and key.events & selectors.EVENT_READ:
-            self._real.unregister(key.fd)
-        return key
-
-    def ready_handles(self) -> list[asyncio.Handle]:
-        """Return the readers and writers of running processes whose sockets are ready."""
-        readable = network.readable & self._readers
-        for descriptor, _ in self._real.poll(0):
-            readable.add(descriptor)
-        if not (readable or self._writers):
-            return []
-        handles = []
-        for descriptor in sorted(readable):
-            reader, _ = self._fd_to_key[descriptor].data
-            if _may_run(reader):
-                handles.append(reader)
-        for descriptor in sorted(self._writers):
-            sock = network.sockets.get(descriptor)
-            if sock is None or not sock.is_connecting:
-                _, writer = self._fd_to_key[descriptor].data
-                if _may_run(writer):
-                    handles.append(writer)
-        return handles
-
-
-class _Timer(asyncio.TimerHandle):
-    """Leaves out the bookkeeping for asyncio's own heap."""
-
-    __slots__ = ()
-    __init__ = asyncio.Handle.__init__
-    cancel = asyncio.Handle.cancel
+def _descriptor_of(file: Any) -> int:
+    """Raises ValueError for a closed socket, as asyncio does."""
+    return file if type(file) is int and file >= 0 else selectors._fileobj_to_fd(file)
 
 
 class SimulatedLoop(asyncio.SelectorEventLoop):
@@ -87,18 +71,23 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
     """
 
     def __init__(self) -> None:
-        super().__init__(Selector())
+        # These replace the selector, which stays empty.
+        self._readers: dict[int, _Handle] = {}
+        self._writers: dict[int, _Handle] = {}
+        self._real_readers = select.epoll()
+        super().__init__(selectors.SelectSelector())
         self.is_in_turn = False
         self.is_in_thread = False
         # A heap of tuples is faster than asyncio's, and keeps the order of simultaneous timers.
-        self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
+        self._timers: list[tuple[float, int, _Handle]] = []
         self._timer_numbers = itertools.count()
         self.time = clock.monotonic
-        self.get_debug = bool  # returns False, and each handle and future asks
+        self.get_debug = bool  # returns False, and each future asks
+        self.create_future = partial(asyncio.Future, loop=self)
         self.owners = weakref.WeakKeyDictionary[asyncio.Task[Any], Process | None]()
 
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
-        task = super().create_task(coro, **options)
+        task = asyncio.Task(coro, loop=self, **options)
         context = options.get("context")
         process = current_process.get() if context is None else context.get(current_process)
         self.owners[task] = process
@@ -110,7 +99,7 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
         *args: object,
         context: contextvars.Context | None = None,
     ) -> asyncio.Handle:
-        handle = asyncio.Handle(callback, args, self, context)
+        handle = _Handle(callback, args, self, context)
         self._ready.append(handle)
         return handle
 
@@ -120,10 +109,9 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
         callback: Callable[..., object],
         *args: object,
         context: contextvars.Context | None = None,
-    ) -> asyncio.TimerHandle:
-        when = self.time() + delay
-        timer = _Timer(callback, args, self, context)
-        timer._when = when
+    ) -> asyncio.Handle:
+        timer = _Handle(callback, args, self, context)
+        timer._when = when = clock.monotonic() + delay
         heapq.heappush(self._timers, (when, next(self._timer_numbers), timer))
         return timer
 
@@ -133,24 +121,81 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
         callback: Callable[..., object],
         *args: object,
         context: contextvars.Context | None = None,
-    ) -> asyncio.TimerHandle:
-        timer = _Timer(callback, args, self, context)
+    ) -> asyncio.Handle:
+        timer = _Handle(callback, args, self, context)
         timer._when = when
         heapq.heappush(self._timers, (when, next(self._timer_numbers), timer))
         return timer
+
+    def _add_reader(
+        self,
+        file: Any,
+        callback: Callable[..., object],
+        *args: object,
+        context: contextvars.Context | None = None,
+    ) -> asyncio.Handle:
+        descriptor = _descriptor_of(file)
+        if descriptor in self._readers:
+            self._readers[descriptor].cancel()
+        elif descriptor < FIRST_DESCRIPTOR:
+            self._real_readers.register(descriptor, select.EPOLLIN)
+        reader = self._readers[descriptor] = _Handle(callback, args, self, context)
+        return reader
+
+    def _remove_reader(self, file: Any) -> bool:
+        descriptor = _descriptor_of(file)
+        if descriptor not in self._readers:
+            return False
+        self._readers.pop(descriptor).cancel()
+        if descriptor < FIRST_DESCRIPTOR:
+            self._real_readers.unregister(descriptor)
+        return True
+
+    def _add_writer(
+        self,
+        file: Any,
+        callback: Callable[..., object],
+        *args: object,
+        context: contextvars.Context | None = None,
+    ) -> asyncio.Handle:
+        self._remove_writer(file)
+        writer = self._writers[_descriptor_of(file)] = _Handle(callback, args, self, context)
+        return writer
+
+    def _remove_writer(self, file: Any) -> bool:
+        writer = self._writers.pop(_descriptor_of(file), None)
+        if writer is not None:
+            writer.cancel()
+        return writer is not None
+
+    def _queue_ready_sockets(self) -> None:
+        """Queue the readers and writers of running processes whose sockets are ready."""
+        readable = network.readable
+        if events := self._real_readers.poll(0):
+            readable = readable.union(descriptor for descriptor, _ in events)
+        if readable:
+            for descriptor in sorted(readable):
+                reader = self._readers.get(descriptor)
+                if reader is not None and _may_run(reader):
+                    self._ready.append(reader)
+        if self._writers:
+            for descriptor in sorted(self._writers):
+                sock = network.sockets.get(descriptor)
+                if (sock is None or not sock.is_connecting) and _may_run(self._writers[descriptor]):
+                    self._ready.append(self._writers[descriptor])
 
     def _run_once(self) -> None:
         """Run one turn. If nothing is ready, first move the clock to the next timer."""
         ready = self._ready
         timers = self._timers
-        ready.extend(self._selector.ready_handles())
-        idle_s = 0.0
-        if not ready:
+        self._queue_ready_sockets()
+        if ready:
+            clock.elapsed_s += TURN_S
+        else:
             while timers[0][2]._cancelled:  # the timer of `run_until` is left at least
                 heapq.heappop(timers)
-            idle_s = max(0.0, timers[0][0] - self.time())
-        clock.elapsed_s += TURN_S + idle_s
-        now = self.time()
+            clock.elapsed_s += TURN_S + max(0.0, timers[0][0] - clock.monotonic())
+        now = clock.monotonic()
         while timers and timers[0][0] <= now:
             ready.append(heapq.heappop(timers)[2])
 
@@ -258,11 +303,12 @@ def hash_by_creation(cls: type) -> None:
     """Make the order of these objects in a set independent of their addresses in memory."""
     numbers: dict[int, int] = {}
     _counters[cls] = itertools.count()
+    address_of = object.__hash__  # unlike `id`, it doesn't call the audit hook of disks.py
 
     def create(subclass: type, *_: object, **__: object) -> object:
         instance = object.__new__(subclass)
-        numbers[id(instance)] = next(_counters[cls])
+        numbers[address_of(instance)] = next(_counters[cls])
         return instance
 
     cls.__new__ = create
-    cls.__hash__ = lambda instance: numbers[id(instance)]
+    cls.__hash__ = lambda instance: numbers[address_of(instance)]

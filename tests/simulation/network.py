@@ -39,6 +39,7 @@ ANY_IPV6_ADDRESS = "::"
 Address = tuple[str, int]
 Segment = Callable[[], None]  # it is called when it arrives
 RealSocket = socket.socket
+_KERNEL = contextvars.Context()  # it belongs to no process
 
 
 class Network:
@@ -101,14 +102,16 @@ class Network:
         """Decide whether one packet arrives. `port` is its TCP port at the destination."""
         if source is destination:
             return True
-        allowed = self.firewalls.get((destination.name, port))
-        if allowed is not None and source.name not in allowed:
+        if self.firewalls:
+            allowed = self.firewalls.get((destination.name, port))
+            if allowed is not None and source.name not in allowed:
+                return False
+        if source.is_off or destination.is_off or self.blocked.get((source.name, destination.name)):
             return False
-        if source.is_off or destination.is_off or self.blocked[source.name, destination.name]:
+        draw = self.chance.random
+        if self.are_distant(source, destination) and draw() < self.loss:
             return False
-        if self.are_distant(source, destination) and self.chance.random() < self.loss:
-            return False
-        return all(self.chance.random() >= host.loss for host in (source, destination))
+        return draw() >= source.loss and draw() >= destination.loss
 
     def passes_ipv6(self, source: Host, destination: Host, *, is_syn: bool) -> bool:
         """Return whether no fault of IPv6 alone drops a packet."""
@@ -148,7 +151,7 @@ def _error(number: int) -> OSError:
 
 def _after(delay_s: float, callback: Callable[[], None]) -> None:
     """Schedule work of the kernel, which goes on while the calling process is frozen or dead."""
-    asyncio.get_running_loop().call_later(delay_s, callback, context=contextvars.Context())
+    asyncio.get_running_loop().call_later(delay_s, callback, context=_KERNEL)
 
 
 def _block(is_ready: Callable[[], object], timeout_s: float | None) -> bool:

@@ -18,6 +18,11 @@ from tests.simulation.launcher import load_simulator, run_forked
 from tests.simulation.topology import Topology
 
 LOG_LINES_MAX = 200  # shown when a test fails
+# Many tests import these modules of the simulator.
+PRELOADED = (
+    *("applications", "bundles", "certificate_authority", "config_edits", "disturbance_player"),
+    *("helpers", "http_clients", "situations_page"),
+)
 OPTIONS = (
     *("--config-file", os.devnull, "--rootdir", ".", "--noconftest", "--import-mode=importlib"),
     *("-p", "no:cacheprovider", "-p", "no:logging", "-p", "no:faulthandler"),
@@ -66,7 +71,7 @@ def prepare() -> None:
     """Do once what would be the same in each fork."""
     os.environ.pop("PYTEST_ADDOPTS", None)
     load_simulator()
-    for module in ("helpers", "config_edits", "http_clients"):  # most tests import these
+    for module in PRELOADED:
         importlib.import_module(f"tests.simulation.{module}")
     with contextlib.redirect_stdout(io.StringIO()):
         pytest.main([*OPTIONS, "--help"])  # loads its plug-ins

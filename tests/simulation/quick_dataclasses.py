@@ -16,6 +16,22 @@ def install() -> None:
     dataclasses._frozen_set_del_attr = lambda *_: None
     dataclasses._field_assign = lambda _frozen, name, value, owner: f"  {owner}.{name}={value}"
     dataclasses.replace = _replace
+    dataclasses._dataclass_getstate = _get_state
+    dataclasses._dataclass_setstate = _set_state
+
+
+def _get_state(instance: Any) -> list[Any]:
+    return [getattr(instance, name) for name in _names_of(type(instance))]
+
+
+def _set_state(instance: Any, state: list[Any]) -> None:
+    for name, value in zip(_names_of(type(instance)), state, strict=True):
+        setattr(instance, name, value)
+
+
+@cache
+def _names_of(cls: type) -> tuple[str, ...]:
+    return tuple(field.name for field in dataclasses.fields(cls))
 
 
 def _replace(instance: Any, /, **changes: Any) -> Any:
@@ -31,7 +47,7 @@ def _replace(instance: Any, /, **changes: Any) -> Any:
 @cache
 def _copier_of(cls: type) -> tuple[frozenset[str], Callable[[Any], Any] | None]:
     """Return the fields, and a function that copies them if `__init__` does nothing else."""
-    names = tuple(field.name for field in dataclasses.fields(cls))
+    names = _names_of(cls)
     code = getattr(cls.__init__, "__code__", None)
     is_plain = code is not None and code.co_filename == "<string>" and code.co_names == names
     if not is_plain or cls.__setattr__ is not object.__setattr__:
