@@ -4,6 +4,7 @@ The scripts themselves still run. Of the commands that they call, the usual case
 frequent ones bypass fakeredis's parsing of arguments. All others take its own path.
 """
 
+import time
 from collections.abc import Callable
 from functools import cache
 from typing import Any
@@ -34,10 +35,12 @@ class _Lua(scripting_mixin.LUA_MODULE.LuaRuntime):
 
 
 def _call(sock: FakeSocket, lua: _Lua, known_globals: set[Any], name: bytes, *args: Any) -> Any:
+    if name == b"TIME" and not args:
+        return lua.table(*(b"%d" % part for part in divmod(round(time.time() * 1e6), 1_000_000)))
     if name in _SHORTCUTS and (item := sock._db.get(args[0])) is not None:
         reply = _SHORTCUTS[name](sock._db, item, *args)
         if reply is not None:
-            return reply if isinstance(reply, bytes | int) else lua.table_from(reply)
+            return reply if type(reply) in {bytes, int} else lua.table_from(reply)
     return _standard_call(sock, lua, known_globals, name, *args)
 
 
@@ -58,6 +61,22 @@ def _hmget(_database: Any, item: Any, _key: bytes, *fields: Any) -> list[bytes |
     if type(item.value) is not Hash or {*map(type, fields)} != {bytes}:
         return None
     return [False if value is None else value for value in map(item.value.get, fields)]
+
+
+def _hset(_database: Any, item: Any, _key: bytes, *args: Any) -> int | None:
+    match item.value, args:
+        case Hash(), (bytes(field), bytes(value)) if item.value.get(field) is not None:
+            item.value[field] = value
+            return 0
+    return None
+
+
+def _zadd(_database: Any, item: Any, _key: bytes, *args: Any) -> int | None:
+    match item.value, args:
+        case ZSet(), (int(score), bytes(name)) if name in item.value:
+            item.value.add(name, float(score))
+            return 0
+    return None
 
 
 def _pexpire(database: Any, item: Any, key: bytes, ttl_ms: Any, *options: Any) -> int | None:
@@ -82,6 +101,8 @@ _SHORTCUTS: dict[bytes, Callable[..., Any]] = {
     b"TYPE": _type,
     b"GETRANGE": _getrange,
     b"HMGET": _hmget,
+    b"HSET": _hset,
+    b"ZADD": _zadd,
     b"PEXPIRE": _pexpire,
     b"ZREVRANGEBYSCORE": _zrevrangebyscore,
 }

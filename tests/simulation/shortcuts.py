@@ -39,8 +39,7 @@ def install() -> None:
     # Each node asks again for the types of the functions of its API.
     handlers.get_type_hints = api.get_type_hints = _type_hints
     quick_redis.install()
-    # Each heartbeat and value reaches every node, and from each Redis.
-    signatures.is_valid_signature = cache(signatures.is_valid_signature)
+    _remember_signatures()
 
 
 def _preload() -> None:
@@ -75,6 +74,27 @@ def _share_packaged_database() -> None:
             database.lookup = look_up
 
     Database.__init__ = open_shared
+
+
+def _remember_signatures() -> None:
+    """Verify no signature that a node has made of that very message, and any other only once."""
+    made = set[tuple[bytes, bytes, bytes]]()
+    verify = cache(signatures.is_valid_signature)
+    load_key = signatures.load_private_key
+
+    class Key:
+        def __init__(self, text: str) -> None:
+            self._key = load_key(text)
+            self.public_key = self._key.public_key
+            self._public_bytes = self.public_key().public_bytes_raw()
+
+        def sign(self, message: bytes) -> bytes:
+            signature = self._key.sign(message)
+            made.add((self._public_bytes, signature, message))
+            return signature
+
+    signatures.load_private_key = Key
+    signatures.is_valid_signature = lambda *signed: signed in made or verify(*signed)
 
 
 def _type_hints(function: Callable[..., object], **options: bool) -> dict[str, Any]:
