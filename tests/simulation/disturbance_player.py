@@ -11,6 +11,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from tests.simulation import huge_pages
 from tests.simulation.clients import Resolver
 from tests.simulation.cluster import Cluster
 from tests.simulation.config_edits import use_node_keys
@@ -62,6 +63,7 @@ def simulate(scenario: Disturbance, folder: Path) -> Trace:
 
 def play(scenario: Disturbance, cluster: Cluster) -> Trace:
     """Configure a cluster that hasn't started, and play the scenario on it."""
+    huge_pages.copy_heap()
     _configure(scenario, cluster)
     tasks = start_crowds(cluster, *_crowds(scenario))
     resolver = Resolver(cluster, [(NEAREST, "berlin")], cluster.trace.answers)
