@@ -48,12 +48,14 @@ class OverrideIndex[Kind: Override]:
     def of_pairs(self, services: Iterable[Service]) -> dict[str, Kind]:
         """Return the last override of each `service@region` of these services that has one of its own."""
         targets = [one for override in self._active if (one := override.parsed_target).service]
+        if not targets:
+            return {}
         patterns = {target.region for target in targets}
         is_named = cache(lambda region: any(matches(pattern, region) for pattern in patterns))
         # Most overrides name one region, so most pairs are ruled out before their key is built.
         keys = (
             service_key(service.name, region.name)
-            for service in (services if targets else ())
+            for service in services
             for region in service.regions
             if is_named(region.name)
         )
