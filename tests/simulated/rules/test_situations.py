@@ -22,30 +22,6 @@ from tests.simulation.situations_page import PAGE, agree, cells_of, published, r
 
 # `make check` plays these: one row in each direction for each rule.
 RULES = {"db": 19, "stream": 19, "install": 36}
-# CI leaves these out, because they only vary other rows. `make situations` plays them.
-VARIANTS = {
-    *("too-slow-off", "one-of-2-slow-busy", "one-of-3-after-8s"),
-    *("check-12s", "check-triple", "check-stuck", "check-stuck-slow", "check-gives-up-soon"),
-    *("peak-2", "peak-3", "peak-sudden", "peak-hasty-2", "peak-then-hang"),
-    *("db-after-8s", "db-slow-pass", "db-slow-pass-off", "db-200-soon", "db-200-after-slow"),
-}
-# And these, because each takes more than 20 s there.
-LONGEST = {
-    *("check-for-ever", "check-gives-up", "check-only", "check-tail", "db-500", "db-after-slow"),
-    *("db-always", "db-downloads", "db-feed", "db-feed-hasty", "db-feed-stream", "db-hastier"),
-    *("db-hasty", "db-late500", "db-limit", "db-manual", "db-no-pages", "db-off"),
-    *("db-one-client", "db-paths", "db-polls", "db-polls-cached", "db-rare", "db-retried"),
-    *("db-shallow", "dead-manual", "deadline", "deadline-1", "deadline-3", "deadline-errors"),
-    *("deadline-late", "deadline-static", "deadline-sticky", "full", "full-late", "hang"),
-    *("hang-hasty", "hang-manual", "heavy-check", "heavy-errors", "heavy-events"),
-    *("heavy-one-of-3", "heavy-stranger", "install-3", "install-firewall", "leak", "limit"),
-    *("limit-long", "limit-stream", "link-manual", "new-edge", "node-frozen"),
-    *("node-frozen-manual", "one-of-3-slow", "peak", "peak-backups", "peak-hasty"),
-    *("peak-patient", "poll-leavers", "reboot", "replace", "replace-apart", "rollback", "search"),
-    *("search-errors", "search-slow", "site-lost-manual", "slow", "slow-7s", "slow-always"),
-    *("slow-hasty", "slow-hasty-manual", "slow-off", "slow-paths", "slow-polls", "slow-search"),
-    *("slow-stranger", "stream-polls", "stream-stranger", "tokens", "too-slow", "weight"),
-}
 
 
 def played(new_cluster, scenario):
@@ -54,7 +30,7 @@ def played(new_cluster, scenario):
 
 def with_marks(name):
     marks = [pytest.mark.rule(RULES[name])] if name in RULES else []
-    return pytest.param(name, marks=marks + [pytest.mark.long] * (name in VARIANTS | LONGEST))
+    return pytest.param(name, marks=marks)
 
 
 @pytest.mark.parametrize("name", [*map(with_marks, SITUATIONS)])
@@ -81,7 +57,7 @@ def test_a_verdict_follows_from_what_users_get_if_gslb_does_nothing(new_cluster,
 
 
 def test_each_marked_row_exists():
-    assert {*RULES, *VARIANTS, *LONGEST} <= SITUATIONS.keys()
+    assert RULES.keys() <= SITUATIONS.keys()
 
 
 def test_the_page_has_all_rows_and_their_sentences():
