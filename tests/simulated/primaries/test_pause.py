@@ -20,6 +20,7 @@ from tests.simulation.helpers import (
     configure,
     during_commands,
     run_json,
+    share_cookie_key,
     skip_time,
     start,
     use_other_balancer,
@@ -201,6 +202,7 @@ def test_no_command_runs_without_a_check_for_until_moved_or_before_all_nodes_hav
 @pytest.mark.parametrize("design", ["leader", "tcp", "writes"])
 @pytest.mark.long
 def test_a_pause_can_wait_for_a_switchover_that_its_command_only_starts(cluster, design):
+    share_cookie_key(cluster)  # or a request that waits in both regions is counted twice
     if design == "leader":
         configure(cluster, steering=["leader"], check=PRIMARY)
     else:
