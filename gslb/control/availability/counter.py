@@ -160,7 +160,7 @@ class RequestSums(Component):
         totals = Counter[str]()
         for (service,), cell in self._plans.series.series(MAINTENANCE_PAGES):
             totals[service] += sum(row[cell] for row in self._context.scoreboard.counters)
-        return totals
+        return +totals  # without the zeros, which would keep the names of removed services
 
     async def run(self) -> None:
         while True:
