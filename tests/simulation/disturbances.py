@@ -561,7 +561,7 @@ UNDETECTED = {
         "short_faults_page_nobody",
         lambda one: one.service_check and not one.manual and one.fault in RESPONDING,
         "errors:2.5:service_check:static=0.2:polls:patience_s=120:own_hosts:servers=2"
-        ":round_trip_s=0.4:loss=0.03:seed=3",
+        ":round_trip_s=0.4:loss=0.03:seed=1",
     ),
 }
 

@@ -107,7 +107,7 @@ def test_if_the_standby_fails_too_it_keeps_the_clients_and_somebody_is_paged(new
     cluster = started(new_cluster, kind)
     fail_over(cluster)
     set_health(cluster, "virginia", 503)
-    stays(cluster, STANDBY, for_s=17)
+    stays(cluster, STANDBY, for_s=20)
     assert redirect_region(cluster) == "virginia"
     if kind == "own":  # its pool fails open, because no other region may serve
         assert serving_region(cluster, "virginia") == "virginia"

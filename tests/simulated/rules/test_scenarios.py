@@ -191,11 +191,11 @@ def test_a_region_keeps_its_clients_while_a_balancer_drops_a_dead_node(new_clust
 @pytest.mark.long
 @pytest.mark.slow
 def test_a_region_without_servers_is_preferred_to_one_that_is_drained_and_off(new_cluster):
-    drained = Step(Action.DRAIN, "dublin", at_s=20, for_s=45)
+    drained = Step(Action.DRAIN, "dublin", at_s=17, for_s=48)  # it first waits 3 s for reports
     off = Step(Action.POWER_OFF, "dublin", at_s=22, for_s=40)
     no_servers = (Step(Action.KILL, name, 22, 40) for name in Topology().servers_of("virginia"))
     trace = play(new_cluster, drained, off, *no_servers)
-    during = (one for one in trace.answers if drained.at_s + 1 < one.at_s < off.until_s)
+    during = (one for one in trace.answers if off.at_s - 1 < one.at_s < off.until_s)
     assert {answer.regions for answer in during} == {("virginia",)}
 
 
