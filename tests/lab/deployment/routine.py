@@ -26,7 +26,7 @@ from tests.lab.deployment.tutorial import RECORD, step_with, steps
 from tests.support.clusters.sandbox import ROOT, until
 from tests.support.config.config_file import ConfigFile, parse
 from tests.support.geo.small_geo import small_geo
-from tests.support.hosts.systemd_hosts import HOME
+from tests.support.hosts.systemd_hosts import HOME, PACKAGES
 
 STEPS = (
     "upgrade",  # first, because the guides describe the new version
@@ -86,7 +86,7 @@ def script(page: str, heading: str) -> str:
 
 
 def older_checkout(commit: str | None, folder: Path) -> Path:
-    """Unpacks the version that an upgrade starts from: this commit, or else the last release."""
+    """Unpacks the version that an upgrade starts from, with its packages. The default is the last release."""
     if commit is None:
         # The tag of HEAD itself is that of the new version.
         git = ["git", "tag", "--merged=HEAD", "--no-contains=HEAD", "--sort=-version:refname"]
@@ -98,6 +98,8 @@ def older_checkout(commit: str | None, folder: Path) -> Path:
     archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
     folder.mkdir()
     subprocess.run(["tar", "--extract", "--directory", folder], input=archive, check=True)
+    install = [sys.executable, "-m", "pip", "install", "-qq", "--no-deps", "--target", PACKAGES]
+    subprocess.run([*install, "-r", "requirements.txt"], cwd=folder, check=True)
     return folder
 
 

@@ -28,6 +28,7 @@ from tests.support.hosts.network import Network
 from tests.support.needs import own_cgroup
 
 BOOT_S = 30.0
+PACKAGES = "packages"
 HOME = "/srv/operator"
 DISKS_BYTES = 4 << 30  # of all small hosts together
 
@@ -134,9 +135,10 @@ class SystemdHosts:
     ) -> None:
         """`trusted`: a PEM file of the certificate authorities that the services trust.
 
-        `source` may be another checkout, which then runs with the packages of this one.
+        `source` may be another checkout, with its packages in the folder PACKAGES.
         """
         self._source = source
+        self._packages = sysconfig.get_path("purelib") if source == ROOT else source / PACKAGES
         self._network = network
         self._names = tuple(names)
         self._trusted = trusted
@@ -228,7 +230,7 @@ class SystemdHosts:
             "UNINSTALL": str(ROOT / "deploy/uninstall"),
             "GEO": str(small_geo()),
             "OWN_FILES": " ".join(_program_files()) if self.memory_cgroups else "",
-            "PACKAGES": sysconfig.get_path("purelib"),
+            "PACKAGES": str(self._packages),
             "PYTHON_PREFIX": sys.base_prefix,
             "PYTHON": f"python{sysconfig.get_python_version()}",
         }
