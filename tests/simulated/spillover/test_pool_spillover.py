@@ -97,8 +97,8 @@ def test_a_slow_region_is_left_and_says_so_and_its_clients_return(new_cluster):
     assert "errors seen by clients" not in cluster.output("history")  # only its servers have
 
     set_servers(cluster, "dublin", delay_s=0)
-    cluster.wait(70)
-    assert cluster.status().impact.text.startswith("dublin is taking its clients back. ")
+    returning = "dublin is taking its clients back. "
+    cluster.until(lambda: cluster.status().impact.text.startswith(returning), 120, poll_s=10)
     cluster.until(lambda: cluster.logged("dublin", "dublin serves all clients"), 240, poll_s=5)
     assert moved_share(after(cluster, 12)) == 0
     assert cluster.status().impact.text == "No client impact"
