@@ -56,8 +56,8 @@ def test_impatient_clients_stay_if_the_other_region_hangs_too(new_cluster):
     pages = {one.rule for one in cluster.trace.firing if one.level == "page"}
     # By chance, a trial may move clients for some seconds before the other region's errors show.
     assert pages - {"region_degraded"} == {"error_rate"}
-    latest = [one for one in cluster.trace.requests if one.at_s > clock.elapsed_s - 10]
-    assert {one.served_by for one in latest} == {"", "dublin"}
+    latest = [one.served_by for one in cluster.trace.requests if one.at_s > clock.elapsed_s - 10]
+    assert latest.count("virginia") < latest.count("dublin") / 4  # the few networks of a trial
 
 
 def test_a_page_for_abandoned_waits_first_recommends_a_longer_timeout(new_cluster):
