@@ -14,8 +14,8 @@ from tests.simulation.trace import NEAREST
 
 LONG_ID = "checkout-7d9f8b6c5d-x2k4p.storefront-production.svc"
 LONG_ADDRESS = "2001:db8:1234:5678:9abc:def0:1234:5678"
-# DNS records and YAML, which are pasted into files, and one option of a suggested command
-DATA = re.compile(r".* IN [A-Z]+ .*| +[\w-]+: [\[{].*|--accept \S+")
+# DNS records and YAML, which are pasted into files, and a suggested command or one of its options
+DATA = re.compile(r".* IN [A-Z]+ .*| +[\w-]+: [\[{].*|--accept \S+| +`gslb [^`]+`")
 # These print the same names at any width. `status` leaves out rows that don't fit the screen.
 QUERIES = (
     "status --node",
