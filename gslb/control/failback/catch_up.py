@@ -83,6 +83,8 @@ class CatchUp:
         self._restored_stamp = max(stamps, default=NO_EPOCH)
         self._released: set[str] = set()
         self._probes = _ProbeCounts()
+        self._not_held_probes = 0
+        self._not_held_at = -math.inf
         self.knowledge = Knowledge.LISTENING
         self.start_wait: StartWait | None = None
         self.possibly_held: Mapping[str, tuple[str, ...]] = {}
@@ -193,7 +195,7 @@ class CatchUp:
         self.start_wait = StartWait(until) if must_wait else None
 
     def is_cleared_by_probes(self, now: float) -> bool:
-        """Whether a probe has said that this region isn't held, and no recent one that it is.
+        """Whether a recent probe has said that this region isn't held, and none that it is.
 
         So a node that reaches neither Redis nor a witness still serves the clients that the edges
         send it. Probes aren't signed, so they may let the node serve, but never set a hold.
@@ -203,9 +205,12 @@ class CatchUp:
         held, not_held = count(held="true"), count(held="false")
         if held != self._probes.held:
             self._probes = _ProbeCounts(held, not_held, now)
+        if not_held != self._not_held_probes:
+            self._not_held_probes, self._not_held_at = not_held, now
         round_s = self._plans.config.probe.interval_s + PROBE_LAG_S  # all edges probe by then
         is_unopposed = now - max(self._probes.at, self._started_at) >= round_s
-        return is_unopposed and not_held > self._probes.not_held
+        is_recent = now - self._not_held_at <= round_s
+        return is_unopposed and is_recent and not_held > self._probes.not_held
 
     def _has_clients(self, status: Status) -> bool:
         here = self._context.region

@@ -5,7 +5,7 @@ edges replace the drain with a hold just before it expires, but without Redis th
 in time. The node would then let these clients write to the stale data again.
 
 The edges still decide. So the node's hold is provisional: it isn't shared, and ends as soon as their
-probes say that the region isn't held, as after an undrain that hasn't reached the node.
+probes say that the region isn't held, or an undrain arrives.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,7 +18,7 @@ from gslb.control.overrides.component import OverrideControl
 from gslb.control.overrides.holds import hold_targets, is_replaced
 from gslb.control.overrides.models import OVERRIDES
 from gslb.control.plans.component import Plans
-from gslb.health.overrides.kinds import Hold
+from gslb.health.overrides.kinds import FAILBACK, STATE_SLOT, Hold, Removal
 from gslb.model import Service, Status
 from gslb.runtime.context import NodeContext
 from gslb.steering.standbys import usual_regions
@@ -58,10 +58,15 @@ class RegionHolds:
         if not (self._moved or any(here in regions for regions in status.held.values())):
             return
         ending = self._follow_overrides(services, status)
-        if self._catch_up.is_cleared_by_probes(now):
-            self._withdraw()
-        elif ending and not self._hears_edge(now):
+        is_cleared = self._catch_up.is_cleared_by_probes(now)
+        if ending and not (is_cleared or self._hears_edge(now)):
             self._hold(ending)
+        for hold in self._overrides.active():
+            if not isinstance(hold, Hold) or hold.is_confirmed:
+                continue
+            if is_cleared or self._is_undrained(hold):
+                text = f"{hold.target} is no longer held here, because the edges don't hold it"
+                self._overrides.withdraw_hold(hold, text)
 
     def _follow_overrides(self, services: Sequence[Service], status: Status) -> dict[str, Orders]:
         """Return, by service, the overrides that have moved clients and are about to expire."""
@@ -96,8 +101,7 @@ class RegionHolds:
         )
         self._overrides.hold(targets, is_confirmed=False)
 
-    def _withdraw(self) -> None:
-        for hold in self._overrides.active():
-            if isinstance(hold, Hold) and not hold.is_confirmed:
-                text = f"{hold.target} is no longer held here, because the edges don't hold it"
-                self._overrides.withdraw_hold(hold, text)
+    def _is_undrained(self, hold: Hold) -> bool:
+        """Whether the region was undrained since. The edge couldn't end a hold that it never saw."""
+        entry = self._overrides.overrides.entries.get((self._context.region, STATE_SLOT))
+        return isinstance(entry, Removal) and entry.author != FAILBACK and entry.stamp > hold.stamp

@@ -158,14 +158,18 @@ def writes_stay_at_the_standby(cluster, for_s):
         stays(cluster, STANDBY, for_s=0.25)
 
 
+def drain_at(cluster, name, target):
+    with cluster.on(name) as node:
+        url = admin_url(node)
+    cluster.gslb("drain", target, "--for", "6s", "--node", url, "--break-glass", on=name)
+
+
 def drain_without_redis(cluster, *nodes, target="dublin"):
     """The copy of the last node gets the latest stamp."""
     cluster.kill("redis")
     cluster.wait(1)
     for name in nodes:
-        with cluster.on(name) as node:
-            url = admin_url(node)
-        cluster.gslb("drain", target, "--for", "6s", "--node", url, "--break-glass", on=name)
+        drain_at(cluster, name, target)
         cluster.wait(0.1)
     cluster.wait(SPREAD_S)
 
@@ -215,6 +219,27 @@ def test_an_undrain_that_the_region_has_missed_ends_the_hold_that_it_set_itself(
         cluster.until(lambda: request(cluster, "dublin", "POST").body == b"dublin-web-1", 5)
         cluster.until(lambda: dns_regions(cluster) == PRIMARY, RETURN_S)
     stays(cluster, PRIMARY, for_s=4)
+
+
+def test_probes_from_before_a_partition_do_not_prevent_the_regions_own_hold(new_cluster):
+    cluster = with_one_redis(new_cluster)
+    cluster.wait(3)
+    with cut(cluster, ["dublin"], ["edge-1", "edge-2", WITNESS]):
+        drain_without_redis(cluster, "edge-1", "edge-2", "dublin")
+        writes_stay_at_the_standby(cluster, for_s=8)
+
+
+def test_an_undrain_ends_the_regions_own_hold_although_another_service_stays_held(new_cluster):
+    other = {"regions": ["dublin", "virginia"], "steering": ["failover"], "failback": "manual"}
+    cluster = started(new_cluster, **{"other.example.com": other})
+    cluster.output("drain", "other.example.com@dublin")
+    cluster.wait(SPREAD_S)
+    with cut(cluster, ["dublin"], ["redis", "redis-2", WITNESS]):
+        drain_at(cluster, "dublin", "dublin")
+        cluster.wait(7)
+        assert TARGET in waiting(cluster, "dublin")
+        cluster.output("undrain", "dublin")
+    cluster.until(lambda: waiting(cluster, "dublin") == ["other.example.com@dublin"], within_s=10)
 
 
 def test_a_drain_of_which_no_edge_has_heard_leaves_no_hold_that_could_spread(new_cluster):
