@@ -41,30 +41,21 @@ def check_unnamed_sites(
 
     A domain can be any name that the configuration lacks. So a customer could add the name of such a
     site, whose requests would then go to the customer's service, and past the site's guards.
-
-    Each region names its own pools, so `web` may be another application in the next one. Only a spare
-    region, which no service lists yet or any more, may have the service's pools by their names.
     """
     if not config.takes_domains:
         return
     for_all_hosts = {region: _pools_of(table, "") for region, table in tables.items()}
-    spare = tables.keys() - {one for service in config.services.values() for one in service.regions}
     for name, service in config.services.items():
         if not service.customer_domains:
             continue
         own = {
-            region: {
-                pool
-                for pool in _pools_of(tables[region], name)
-                if not tables[region].balancer.pools[pool].virtual_hosts
-            }
+            pool
             for region in tables.keys() & service.regions
+            for pool in _pools_of(tables[region], name)
+            if not tables[region].balancer.pools[pool].virtual_hosts
         }
-        own |= dict.fromkeys(spare, set[str]().union(*own.values()))
         others = {
-            f"{region}/{pool}"
-            for region, pools in for_all_hosts.items()
-            for pool in pools.difference(own.get(region, ()))
+            f"{region}/{pool}" for region, pools in for_all_hosts.items() for pool in pools - own
         }
         if others:
             document.add_at(

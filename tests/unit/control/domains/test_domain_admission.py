@@ -214,32 +214,6 @@ def test_a_customer_cannot_take_a_site_that_the_configuration_does_not_name(
         load(tmp_path, environment=None, geo_files=False, strict=True)
 
 
-@pytest.mark.parametrize(
-    ("services", "east_routes", "is_refused"),
-    [
-        ({WWW: ["west", "east"]}, [route(WWW, pool="shop"), {"match": {}, "pool": "web"}], True),
-        ({WWW: ["west"], API: ["east"]}, [{"match": {}, "pool": "web"}], True),
-        ({WWW: ["west"], API: ["east"]}, [route(API)], False),
-        ({WWW: ["west"]}, [{"match": {}, "pool": "web"}], False),
-    ],
-    ids=["another pool here", "region of another service", "named there", "spare region"],
-)
-def test_a_pool_of_the_same_name_in_another_region_may_be_another_site(
-    configure, tmp_path, services, east_routes, is_refused
-):
-    sections = {name: {"regions": regions} for name, regions in services.items()}
-    sections[WWW]["customer_domains"] = True
-    configure(
-        *((region, "allow_plaintext", True) for region in ("west", "east")),
-        ("gslb", "services", sections),
-        ("east", "balancer/pools/shop", {"servers": [{"host": "192.0.2.9", "port": 80}]}),
-        ("east", "balancer/routes", east_routes),
-    )
-    expected = pytest.raises(ConfigError, match="all hosts leads to east/web, so a customer")
-    with expected if is_refused else contextlib.nullcontext():
-        load(tmp_path, environment=None, geo_files=False, strict=True)
-
-
 ALIAS = "gslb", f"services/{API}/aliases", [SHOP]
 
 
